@@ -43,6 +43,8 @@ const (
 	commandsLocks = 8
 	// renewsInAcquires is the first version whose lock commands can renew a session.
 	renewsInAcquires = 15
+	// changesToken is the first version whose nodes can change the cluster token.
+	changesToken = 15
 	// recordsCreation is the first version with ClusterRecord.Created.
 	recordsCreation = 8
 	// reshards is the first version that can split and merge shards (internal/format/reshardcmd).
@@ -77,6 +79,9 @@ func (s *State) CommitsWide() bool { return s.allows(commitsWide) }
 
 // BatchesForwards reports whether all nodes take batches of forwarded commands.
 func (s *State) BatchesForwards() bool { return s.allows(batchesForwards) }
+
+// ChangesToken reports whether all nodes can change the cluster token.
+func (s *State) ChangesToken() bool { return s.allows(changesToken) }
 
 // EndsTogether reports whether all nodes know ends of leases over several shards as transactions.
 func (s *State) EndsTogether() bool { return s.allows(endsTogether) }

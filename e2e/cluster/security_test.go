@@ -11,13 +11,17 @@ import (
 )
 
 // TestSecurityGuide runs the commands of docs/security.md: three nodes with TLS and
-// authentication, locks taken by a restricted user, and a backup.
+// authentication, locks taken by a restricted user, a backup, and the rotation of the CA and the token.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
 	page := harness.OpenPage(t, "security.md", "10.0.0.", harness.FreeHosts(t))
 	page.Run("certificates")
-	for i := 1; i <= 3; i++ {
-		page.Start("start-tls", "name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i))
+	var stops [3]func()
+	start := func(i int, replace ...string) {
+		stops[i] = page.Start("start-tls", append(replace, "name=n1", fmt.Sprint("name=n", i+1), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i+1))...)
+	}
+	for i := range stops {
+		start(i)
 	}
 	// Later blocks run in the shell that exported these variables.
 	for line := range strings.Lines(page.Run("connect", "; done", "; done; env")) {
@@ -37,5 +41,34 @@ func TestSecurityGuide(t *testing.T) {
 	expect("permission denied", "lock", "jobs/nightly -- echo locked", "other -- true || true")
 	expect(`"acquired":true`, "http")
 	expect("Snapshot saved", "backup-tls")
+
+	// shell runs a script in place of a block.
+	shell := func(script string) string {
+		return page.Run("lock", "ETCDCTL_USER=worker:worker-password latchkey lock jobs/nightly -- echo locked", "export ETCDCTL_USER=root:root-password; "+script)
+	}
+	await := func(command string) { shell("until " + command + "; do sleep 0.2; done") }
+	page.Run("certificates", "umask 077", "mkdir next; cd next", "CN=latchkey-ca", "CN=next-ca")
+	shell("cat next/ca.crt >>ca.crt")
+	holder := page.Launch("lock", "jobs/nightly -- echo locked", "jobs/held -- sh -c 'touch held; until test -e release; do sleep 0.1; done'")
+	await("test -e held")
+	for i := range stops {
+		shell(fmt.Sprintf("cp next/*.%d.{crt,key} .", i+1))
+		await("etcdctl endpoint health")
+	}
+	shell("cp next/ca.crt next/cluster.token .")
+	// The first restarted node must connect to two that started with the old CA.
+	for i, stop := range stops {
+		await(fmt.Sprint("latchkey check --stop n", i+1))
+		stop()
+		start(i, "latchkey --name", "latchkey --change-cluster-token --name")
+		if i == 0 {
+			await("{ latchkey check || true; } | grep 'n2 has another token, n3 has another token'")
+		}
+	}
+	await("latchkey check")
+	shell("touch release")
+	if err := holder.Wait(); err != nil {
+		t.Errorf("the holder lost its lock: %v", err)
+	}
 	page.AllRun()
 }

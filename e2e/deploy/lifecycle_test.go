@@ -6,8 +6,10 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -68,7 +70,30 @@ func (r *release) damageLog(ordinal int) {
 	}))
 }
 
-// Under lock load, a release grows, shrinks, loses a volume, repairs a pod, is upgraded and is restored from a scheduled backup.
+// changeToken upgrades to a new token and further values. It replaces the pods as the updater does, and waits until the check passes.
+func (r *release) changeToken(values string) {
+	r.t.Helper()
+	bin, err := harness.Server()
+	must(r.t, err)
+	check := func(args ...string) {
+		eventually(r.t, func(ctx context.Context) error {
+			if out, err := exec.CommandContext(ctx, bin, append(args, "--endpoints="+r.endpoint(0))...).CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			return nil
+		})
+	}
+	r.objects["Secret/next"] = object{Data: map[string]string{"token": base64.StdEncoding.EncodeToString([]byte("next\n"))}}
+	must(r.t, r.upgrade("tokenSecret=next,changeToken=true,"+values))
+	for i := r.replicas() - 1; i >= 0; i-- {
+		check("check", "--stop", podName(i))
+		r.stop(i, syscall.SIGTERM)
+		r.startAll()
+	}
+	check("check")
+}
+
+// Under lock load, a release grows, shrinks, loses a volume, repairs a pod, changes its token and is restored from a scheduled backup.
 func TestHelmLifecycle(t *testing.T) {
 	r := newRelease(t, "replicas=1,extraArgs={--initial-splits=m},backup.claim=backups,backup.interval=2s")
 	r.startAll()
@@ -90,11 +115,7 @@ func TestHelmLifecycle(t *testing.T) {
 	r.startAll()
 	l.check(t, 3)
 
-	must(t, r.upgrade("holdClusterVersion=true,deadMembers.removeAfter=1h"))
-	for i := 2; i >= 0; i-- {
-		r.stop(i, syscall.SIGTERM)
-		r.startAll()
-	}
+	r.changeToken("holdClusterVersion=true,deadMembers.removeAfter=1h")
 	l.check(t, 3)
 
 	backedUp := l.writes()
@@ -125,7 +146,7 @@ func TestHelmLifecycle(t *testing.T) {
 // restoreRecovered has the values with which docs/disasters.md restores the result of a recovery.
 const restoreRecovered = ",replicas=1,backup.url=,backup.claim=latchkey-recovered,restoreFrom=/var/backups/latchkey/recovered.db"
 
-// A release recovers from its last volume. Its token ends in a newline, as a Secret from a file does.
+// A release recovers from its last volume, after a change of its token. Each token ends in a newline, as a Secret from a file does.
 func TestHelmRecover(t *testing.T) {
 	r := newRelease(t, "tokenSecret=own,holdClusterVersion=true,backup.claim=backups,extraArgs={--initial-splits=m,--replication-factor=3}")
 	r.objects["Secret/own"] = object{Data: map[string]string{"token": base64.StdEncoding.EncodeToString([]byte("secret\n"))}}
@@ -133,6 +154,7 @@ func TestHelmRecover(t *testing.T) {
 	l := &load{podRunner: r.podRunner}
 	l.start()
 	l.check(t, 3)
+	r.changeToken("replicas=3")
 	replicated := l.writes()
 	l.check(t, 3)
 	l.stop()

@@ -84,10 +84,10 @@ func MemberAt(state *system.State, urls []string) (system.NodeRecord, bool) {
 // checkEntry checks that a node may become a new member, and returns the member that it replaces, or 0.
 func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joining) (old uint64, err error) {
 	atURLs, _ := MemberAt(state, j.PeerURLs)
-	switch policy := s.member.c.Autopilot; {
-	case !policy.Admits:
+	switch {
+	case !s.member.c.Autopilot.Admits:
 		return 0, errNotAuto
-	case policy.PublicToken && !j.Certified:
+	case j.Public && !j.Certified:
 		return 0, errNoSecret
 	case !state.AdmitsInPlaceOf(atURLs.ID):
 		return 0, system.ErrVersionForEntry

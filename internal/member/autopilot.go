@@ -23,8 +23,6 @@ import (
 type Autopilot struct {
 	// Admits lets nodes join and replace their lost members.
 	Admits bool
-	// PublicToken says that the cluster token is the default, so that only a certificate authenticates a node.
-	PublicToken bool
 	// RemoveAfter, unless 0, is the silence after which a member is removed, if MinMembers voters remain.
 	RemoveAfter time.Duration
 	MinMembers  int

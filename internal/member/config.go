@@ -9,6 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
@@ -24,6 +25,8 @@ const SilentElections = 5
 type Config struct {
 	// Identity returns that of the data directory, which may change until Open.
 	Identity func() datadir.Identity
+	// Keyring has the secrets that the member accepts from its peers.
+	Keyring *keyring.Ring
 	// Name, ClientURLs and Zone are announced to the cluster. PeerURLs apply if the identity lists no nodes.
 	Name, Zone           string
 	ClientURLs, PeerURLs []string

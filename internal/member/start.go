@@ -131,6 +131,7 @@ func (m *Member) Run(ctx context.Context) error {
 	m.logHold()
 	m.Placement.Run(m.ctx)
 	m.startAutopilot()
+	m.background.Go(func() { m.changeToken(m.ctx) })
 	m.background.Go(func() { m.announceZone(m.ctx, m.record()) })
 	m.background.Go(func() { m.handOverWhenLeaving(m.ctx) })
 	if err := m.awaitShapes(ctx); err != nil {

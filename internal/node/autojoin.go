@@ -18,16 +18,8 @@ import (
 var errAdmitted = errors.New("the cluster has admitted this node")
 
 // autopilotOf returns the membership policy of a node.
-func autopilotOf(c *config.Config, id datadir.Identity) member.Autopilot {
-	// The directory decides, because a restart may pass another token.
-	secret := cmp.Or(id.JoinSecret, id.PeerSecret)
-	from := func(token string) bool {
-		return secret == peerSecret(token, "") || secret == migratedSecret(deploymentID(token, ""))
-	}
-	return member.Autopilot{
-		Admits: c.ClusterState == config.AutoCluster, RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers,
-		PublicToken: from(config.DefaultClusterToken) || from(""),
-	}
+func autopilotOf(c *config.Config) member.Autopilot {
+	return member.Autopilot{Admits: c.ClusterState == config.AutoCluster, RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers}
 }
 
 // discovers reports whether the node has yet to find out which member it is.

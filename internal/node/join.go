@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -33,9 +34,12 @@ type admission struct {
 	// Deployment is datadir.Identity's, and Salt what a restored cluster has beside its token.
 	Deployment uint64 `json:"deployment,string"`
 	Salt       string `json:"salt,omitempty"`
-	// PeerSecret and JoinSecret are datadir.Identity's. Only a guest gets them, encrypted.
-	PeerSecret string `json:"peer_secret,omitempty"`
-	JoinSecret string `json:"join_secret,omitempty"`
+	// PeerSecret, JoinSecret and TokenChanges are datadir.Identity's. Only a guest gets them, encrypted.
+	PeerSecret   string               `json:"peer_secret,omitempty"`
+	JoinSecret   string               `json:"join_secret,omitempty"`
+	TokenChanges datadir.TokenChanges `json:"token_changes,omitzero"`
+	// Keyring has the same for a node with a token, from keyring.Ring.Seal. Release 1.0 derives the secrets instead.
+	Keyring []byte `json:"keyring,omitempty"`
 	// ChecksAddresses is datadir.Identity's.
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`
 	// Nodes are the members.
@@ -151,7 +155,18 @@ func (j *joiner) member(ctx context.Context, urls []string) (admission, error) {
 	if err == nil {
 		err = json.Unmarshal(told, &a)
 	}
+	if err == nil && a.Keyring != nil {
+		var k datadir.Keyring
+		k, err = keyring.Unseal(used.secret, a.Keyring)
+		a.setKeyring(k)
+	}
 	return a, decodeRefusal(err)
+}
+
+func (a *admission) setKeyring(k datadir.Keyring) {
+	var id datadir.Identity
+	id.SetKeyring(k)
+	a.PeerSecret, a.JoinSecret, a.TokenChanges = id.PeerSecret, id.JoinSecret, id.TokenChanges
 }
 
 // decodeRefusal restores system.ErrFirstMember, which crosses the wire only as text. The text is the same in every release.
@@ -174,11 +189,11 @@ func wrongSecret(err error) bool {
 }
 
 // identity returns that of the node that was admitted.
-func (a admission) identity() datadir.Identity {
+func (a *admission) identity() datadir.Identity {
 	return datadir.Identity{
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
 		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(a.token, a.Salt)),
-		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(a.token, a.Salt)), Salt: a.Salt,
+		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(a.token, a.Salt)), Salt: a.Salt, TokenChanges: a.TokenChanges,
 		Nodes: a.Nodes, LogShards: defaultLogShards(), ChecksAddresses: a.ChecksAddresses,
 	}
 }
@@ -190,10 +205,14 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 	if cluster == nil {
 		return nil, errNotYet
 	}
+	if err := n.keyring.CheckJoin(j.Proved); err != nil && j.GuestKey == nil { // expects has checked a guest
+		return nil, err
+	}
 	if restoration.PlanOf(n.dir.Identity()).Names(j.Instance) {
 		return nil, errInPlan
 	}
 	if (j.Name != "" || j.Repair != nil) && j.GuestKey == nil {
+		j.Public = publicSecret(j.Proved)
 		state, err := n.member.Service(true).Admit(ctx, j)
 		if errors.Is(err, raft.ErrTimeout) {
 			return nil, errNoQuorum
@@ -238,8 +257,16 @@ func (n *Node) admission(state *system.State, j peer.Joining) ([]byte, error) {
 		Node: joined.ID, Replica: state.ReplicaOf(shardmap.SystemShard, joined.ID),
 		Deployment: id.DeploymentID, Salt: id.Salt, ChecksAddresses: id.ChecksAddresses,
 	}
-	if j.GuestKey != nil {
-		a.PeerSecret, a.JoinSecret = id.PeerSecret, id.JoinSecret
+	var err error
+	if j.GuestKey == nil {
+		a.Keyring, err = n.keyring.Seal(j.Proved)
+	} else {
+		var k datadir.Keyring
+		k, err = n.keyring.ForGuest()
+		a.setKeyring(k)
+	}
+	if err != nil {
+		return nil, err
 	}
 	for _, m := range state.SortedNodes() {
 		a.Nodes = append(a.Nodes, datadir.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs})
@@ -258,7 +285,8 @@ func (n *Node) expects(ctx context.Context, j peer.Joining) error {
 	}
 	for _, m := range cluster.State().Nodes {
 		if config.SameURLs(m.PeerURLs, j.PeerURLs) && !m.Started() && (m.Instance == "" || m.Instance == j.Instance) {
-			return nil
+			_, err := n.keyring.ForGuest()
+			return err
 		}
 	}
 	return fmt.Errorf("%w: no unstarted member has the peer URLs %q; run etcdctl member add first, "+

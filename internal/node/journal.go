@@ -256,10 +256,6 @@ func (n *Node) sayStarting(o *Options) error {
 		attrs = append(attrs, slog.Int("nodes", len(id.Nodes)), slog.String("peers_on", c.ListenPeerURLs.String()))
 	}
 	n.log.LogAttrs(context.Background(), slog.LevelInfo, "starting", attrs...)
-	if c.ClusterToken != config.DefaultClusterToken && c.ClusterToken != "" && autopilotOf(c, id).PublicToken {
-		n.log.Warn("this cluster has the public default token, and --initial-cluster-token cannot change that; " +
-			"to replace the token, restore a backup with the new one (see docs/security.md)")
-	}
 	return nil
 }
 

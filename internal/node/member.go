@@ -47,7 +47,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
-		Autopilot: autopilotOf(c, n.dir.Identity()), Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
+		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
 		RollbackChecked: func() bool { return n.rollback.checked() },
 		Limits:          limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
 	})
@@ -68,7 +68,7 @@ func (n *Node) openHosts(*Options) error {
 func (n *Node) openShards(ctx context.Context, o *Options) error {
 	sameID := func(a, b datadir.Member) bool { return a.ID == b.ID }
 	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), firstNodes(o.Config), sameID) {
-		n.log.Info("the data directory decides the membership; ignoring --initial-cluster and --initial-cluster-token")
+		n.log.Info("the data directory decides the membership; ignoring --initial-cluster")
 	}
 	n.measureSpace(ctx)
 	if err := n.member.StartSystem(); err != nil {

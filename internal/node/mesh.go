@@ -27,7 +27,7 @@ func (n *Node) openMesh(o *Options) error {
 	n.peerTLS = secure
 	settings := &o.Config.PeerTLS
 	cfg := peer.Config{
-		Secret: []byte(id.PeerSecret), JoinSecret: secretOf(id.JoinSecret), Node: id.NodeID, Instance: id.Instance,
+		Keys: n.keyring.Keys, Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(roster.Says(other)) },
 		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
@@ -58,14 +58,6 @@ func (n *Node) reachMembers() {
 	for _, id := range n.member.Roster.Nodes() {
 		n.mesh.Reach(id)
 	}
-}
-
-// secretOf returns a secret of a data directory, nil for none.
-func secretOf(s string) []byte {
-	if s == "" {
-		return nil
-	}
-	return []byte(s)
 }
 
 // listenPeers opens the listeners for other nodes.

@@ -24,6 +24,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
+	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
@@ -81,6 +82,7 @@ type Node struct {
 	state    *pebble.DB
 	mesh     *peer.Mesh
 	peerTLS  peerTLS
+	keyring  *keyring.Ring
 	guard    *bootstrap.Guard
 	tokens   auth.Tokens
 	member   *member.Member
@@ -201,7 +203,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
 		n.waitsFor(waitRepair), dir, // or joinCluster sets another reason
-		n.waitsFor(waitLoading), n.sayStarting, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
+		n.waitsFor(waitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(waitJoin), guard,
 		n.waitsFor(waitLoading), n.measureRestore, n.openHosts,
 		n.waitsFor(waitQuorum), shards, verify, server, others,

@@ -1,16 +1,14 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
@@ -32,7 +30,7 @@ func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
 	}
 	n.metrics.registry.MustRegister(&n.preconditions)
 	n.measureSettings(c)
-	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.dir.Identity(), len(n.cluster.State().Nodes)))
+	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.keyring, len(n.cluster.State().Nodes)))
 	if n.auto {
 		list := precondition.NewList(firstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
 		watch(membersInterval, func(context.Context) precondition.Results {
@@ -54,15 +52,12 @@ func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
 }
 
 // checkToken checks that the members would accept a join request with the configured token.
-func checkToken(c *config.Config, id datadir.Identity, members int) error {
+func checkToken(c *config.Config, ring *keyring.Ring, members int) error {
 	// A sole member has nothing to rejoin, and a node that an operator adds needs no token.
-	if c.ClusterState != config.AutoCluster && (members == 1 || c.ClusterToken == config.DefaultClusterToken) {
+	if c.ClusterState != config.AutoCluster && !c.ChangeClusterToken && (members == 1 || c.ClusterToken == config.DefaultClusterToken) {
 		return nil
 	}
-	if !slices.ContainsFunc(joinCredentials(c.ClusterToken), func(given credential) bool { return given.secret == cmp.Or(id.JoinSecret, id.PeerSecret) }) {
-		return errors.New("its --initial-cluster-token is not the cluster's token")
-	}
-	return nil
+	return ring.Mismatch()
 }
 
 // probeRepair checks the lasting conditions of a repair. precondition.List covers the peer list.

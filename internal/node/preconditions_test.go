@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/system"
@@ -94,7 +95,7 @@ func TestCheckToken(t *testing.T) {
 			{ClusterState: config.ExistingCluster, ClusterToken: config.DefaultClusterToken}: true,
 			{ClusterState: config.ExistingCluster, ClusterToken: "another"}:                  false,
 		} {
-			if err := checkToken(c, id, 3); (err == nil) != want {
+			if err := checkToken(c, keyring.New(keyringConfig(c, id)), 3); (err == nil) != want {
 				t.Errorf("%s cluster, state %v, token %q: %v", kind, c.ClusterState, c.ClusterToken, err)
 			}
 		}

@@ -46,8 +46,10 @@ func (m *Mesh) accept(conn net.Conn) {
 	if g.Probe {
 		return // it must not replace the caller's stream of calls
 	}
-	ctx, cancel := context.WithCancel(m.ctx)
+	ctx, cancel := context.WithCancel(g.key.Valid) // so no message is handled after the key is dropped
 	defer cancel()
+	unhook := context.AfterFunc(m.ctx, cancel)
+	defer unhook()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	if !m.begun(g.Node, g.Process, &cancel) {

@@ -18,9 +18,9 @@ type Caller struct {
 	// Unsure says that it runs an earlier release and has not proved the secret, so it may have no cluster.
 	Unsure bool
 
-	// proved is its greeting, if it has sent one. Otherwise card is opening.Card.
+	// proved is its greeting, if it has sent one. Otherwise cards are those of its opening.
 	proved *Hello
-	card   []byte
+	cards  [][]byte
 }
 
 // URLs returns the caller's peer URLs. ok is false unless it has the mesh's secret or one of the join secrets.
@@ -29,8 +29,12 @@ func (c Caller) URLs(joinSecrets []string) (urls []string, ok bool) {
 		return c.proved.URLs, true
 	}
 	for _, secret := range joinSecrets {
-		if aead, err := cardCipher([]byte(secret)); err == nil {
-			if plain, err := aead.Open(nil, nil, c.card, nil); err == nil && json.Unmarshal(plain, &urls) == nil {
+		aead, err := Cipher([]byte(secret), cardPurpose)
+		if err != nil {
+			continue
+		}
+		for _, card := range c.cards {
+			if plain, err := aead.Open(nil, nil, card, nil); err == nil && json.Unmarshal(plain, &urls) == nil {
 				return urls, true
 			}
 		}
@@ -38,8 +42,11 @@ func (c Caller) URLs(joinSecrets []string) (urls []string, ok bool) {
 	return nil, false
 }
 
-func cardCipher(secret []byte) (cipher.AEAD, error) {
-	key, err := hkdf.Key(sha256.New, secret, nil, "latchkey caller card", 32)
+const cardPurpose = "latchkey caller card"
+
+// Cipher derives a cipher with random nonces from a secret, for one purpose.
+func Cipher(secret []byte, purpose string) (cipher.AEAD, error) {
+	key, err := hkdf.Key(sha256.New, secret, nil, purpose, 32)
 	if err != nil {
 		return nil, err
 	}
@@ -50,25 +57,29 @@ func cardCipher(secret []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// introduce says in an opening whether this node has a cluster.
-func (m *Mesh) introduce(o *opening) error {
+// introduce says in an opening which keys this node has, and whether it has a cluster.
+func (m *Mesh) introduce(o *opening, keys []Key) error {
+	for _, k := range keys {
+		o.Hints = append(o.Hints, hint(k.Peer, o.Nonce))
+	}
 	h := m.hello(o.To)
 	if o.New = h.Cluster == 0; o.New || o.Node == 0 {
 		return nil
-	}
-	secret := m.cfg.JoinSecret
-	if secret == nil {
-		secret = m.cfg.Secret
-	}
-	aead, err := cardCipher(secret)
-	if err != nil {
-		return fmt.Errorf("encrypt peer URLs: %w", err)
 	}
 	urls, err := json.Marshal(h.URLs)
 	if err != nil {
 		return fmt.Errorf("encode peer URLs: %w", err)
 	}
-	o.Card = aead.Seal(nil, nil, urls, nil)
+	for i, k := range keys {
+		switch aead, err := Cipher(k.Join, cardPurpose); {
+		case err != nil:
+			return fmt.Errorf("encrypt peer URLs: %w", err)
+		case k.Current:
+			o.Card = aead.Seal(nil, nil, urls, nil)
+		case i == 0:
+			o.NextCard = aead.Seal(nil, nil, urls, nil)
+		}
+	}
 	return nil
 }
 
@@ -77,7 +88,7 @@ func (m *Mesh) noteCaller(conn net.Conn, o *opening, g *greeting) {
 	if m.cfg.Called == nil || o.Node == 0 || o.New || m.cfg.ClusterID() != 0 {
 		return
 	}
-	c := Caller{Node: o.Node, Remote: fmt.Sprint(conn.RemoteAddr()), card: o.Card}
+	c := Caller{Node: o.Node, Remote: fmt.Sprint(conn.RemoteAddr()), cards: o.cards()}
 	switch {
 	case g.Node == 0:
 		c.Unsure = o.Card == nil

@@ -106,7 +106,11 @@ func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 		return errSlow
 	}
 	ch.process = g.seen.Process
-	context.AfterFunc(ch.ctx, func() { _ = conn.Close() })
+	unhook := context.AfterFunc(g.seen.key.Valid, func() { ch.cancel(errKeyDropped) })
+	context.AfterFunc(ch.ctx, func() {
+		unhook()
+		_ = conn.Close()
+	})
 	return nil
 }
 

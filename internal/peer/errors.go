@@ -26,6 +26,7 @@ var (
 	errNoTLS       = errors.New("this node was started without peer certificates")
 	errProtocol    = errors.New("the peer uses a different protocol")
 	errNotAdmitted = errors.New("the peer was rejected")
+	errKeyDropped  = errors.New("the cluster token has changed")
 	errChunk       = errors.New("the peer rejected the snapshot")
 )
 

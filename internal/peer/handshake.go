@@ -5,7 +5,6 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -63,7 +62,16 @@ type opening struct {
 	// Earlier releases send neither.
 	New  bool   `json:"new,omitempty"`
 	Card []byte `json:"card,omitempty"`
+	// NextCard is Card for the preferred key, if that is not the current one.
+	NextCard []byte `json:"next_card,omitempty"`
+	// Hints name the caller's secrets, the preferred one first (secrets.go).
+	Hints [][]byte `json:"hints,omitempty"`
 }
+
+func (o *opening) cards() [][]byte { return [][]byte{o.Card, o.NextCard} }
+
+// joins reports whether the caller proves a join secret.
+func (o *opening) joins() bool { return o.Node == 0 && o.To == 0 }
 
 // challenge answers an opening.
 type challenge struct {
@@ -121,19 +129,27 @@ func (h *handshake) receive(v any) error {
 // receiveProved reads a message with a proof, and reports whether that is right. Where it is
 // not, nothing is decoded.
 func (h *handshake) receiveProved(as role, v any) (bool, error) {
+	key, err := h.receiveProvedBy([]Key{{Peer: h.secret}}, as, v)
+	return key != nil, err
+}
+
+// receiveProvedBy is receiveProved for several keys. It returns the one that fits, or nil, and the handshake continues with it.
+func (h *handshake) receiveProvedBy(keys []Key, as role, v any) (*Key, error) {
 	b, err := h.message()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	want := h.proof(as)
-	got := make([]byte, len(want))
+	before, got := *h, make([]byte, sha256.Size)
 	if err := h.read(got); err != nil {
-		return false, err
+		return nil, err
 	}
-	if !hmac.Equal(got, want) {
-		return false, nil
+	for _, k := range keys {
+		if before.secret = k.Peer; hmac.Equal(got, before.proof(as)) {
+			h.secret = k.Peer
+			return &k, decodeGreeting(b, v)
+		}
 	}
-	return true, decodeGreeting(b, v)
+	return nil, nil
 }
 
 func decodeGreeting(b []byte, v any) error {
@@ -188,23 +204,23 @@ func bound(ctx context.Context, conn net.Conn) (stop func() bool) {
 
 // call makes the caller's side of the handshake on a new connection.
 func (m *Mesh) call(conn net.Conn, g greeting) error {
-	h := &handshake{conn: conn, secret: m.cfg.Secret}
+	h, keys := &handshake{conn: conn}, m.cfg.keys()
 	if _, err := conn.Write([]byte(preface)); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
 	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
-	if err := m.introduce(&o); err != nil {
+	if err := m.introduce(&o, keys); err != nil {
 		return err
 	}
 	if err := h.send(&o); err != nil {
 		return err
 	}
 	var c challenge
-	proved, err := h.receiveProved(asCalled, &c)
+	key, err := h.receiveProvedBy(keys, asCalled, &c)
 	switch {
 	case err != nil:
 		return err
-	case !proved:
+	case key == nil:
 		return &RefusedError{Node: g.To, Kind: RefusedCluster, Text: anotherToken}
 	case c.Refused != "":
 		return &RefusedError{Node: g.To, Kind: c.Refused, Text: c.Text, Proved: true}
@@ -217,11 +233,12 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	if err := h.prove(asCaller, &g); err != nil {
 		return err
 	}
-	var v decision
-	if proved, err = h.receiveProved(asDecision, &v); err != nil {
+	v := decision{key: *key}
+	proved, err := h.receiveProved(asDecision, &v)
+	if err != nil {
 		return err
 	}
-	if !proved {
+	if !proved || key.Valid.Err() != nil {
 		return fmt.Errorf("%w: unauthenticated handshake response", errStream)
 	}
 	if g.seen != nil {
@@ -244,7 +261,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := m.secure(conn); err != nil {
 		return nil, err
 	}
-	h := &handshake{conn: conn, secret: m.cfg.Secret}
+	h := &handshake{conn: conn}
 	first := make([]byte, len(preface))
 	if _, err := io.ReadFull(conn, first); err != nil {
 		return nil, err
@@ -257,16 +274,13 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := h.receive(&o); err != nil {
 		return nil, err
 	}
-	var g greeting
+	g := greeting{key: chooseKey(m.cfg.keys(), &o)}
 	defer m.noteCaller(conn, &o, &g)
 	join := m.cfg.Join
-	switch {
-	case o.Node != 0 || o.To != 0: // not a join request
-	case o.Guest && m.cfg.Expects != nil:
-		h.secret, join = []byte(guestSecret), m.admitGuest
-	case m.cfg.JoinSecret != nil:
-		h.secret = m.cfg.JoinSecret
+	if o.joins() && o.Guest && m.cfg.Expects != nil {
+		g.key, join = fixedKey([]byte(guestSecret)), m.admitGuest
 	}
+	h.secret = g.key.secret(o.joins())
 	c := challenge{Protocol: spoken.common(o.versions), Node: m.cfg.Node, Nonce: nonce()}
 	refusal := m.judgeOpening(&o)
 	if refusal != nil {
@@ -281,7 +295,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 		return nil, err
 	}
 	refusal = &decision{Refused: RefusedCluster, Text: anotherToken}
-	if proved {
+	if proved && g.key.Valid.Err() == nil {
 		refusal = m.judgeCaller(ctx, conn, &o, &g)
 	}
 	if refusal == nil && !m.enter(o.Node) {
@@ -292,14 +306,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	}
 	let := decision{Hello: m.hello(o.Node)}
 	if g.Purpose == asksToJoin {
-		secure, ok := conn.(*tls.Conn)
-		g.Join.Remote, g.Join.Certified = fmt.Sprint(conn.RemoteAddr()), ok && len(secure.ConnectionState().VerifiedChains) > 0
-		if g.Join.Status {
-			let.Admission, err = m.cfg.Status()
-		} else {
-			let.Admission, err = join(ctx, *g.Join)
-		}
-		if err != nil {
+		if let.Admission, err = m.serveJoin(ctx, conn, &g, join); err != nil {
 			let = *refuse(kindOf(err), "%v", err)
 		}
 	}

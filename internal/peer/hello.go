@@ -104,6 +104,8 @@ type greeting struct {
 	seen *decision
 	// uncached makes the connection fail if DNS does.
 	uncached bool
+	// key is the one that the caller has proved. The called side sets it.
+	key Key
 }
 
 // decision answers a greeting.
@@ -114,6 +116,8 @@ type decision struct {
 	Text    string      `json:"text,omitempty"`
 	// Admission is what a node is told that asks to join.
 	Admission []byte `json:"admission,omitempty"`
+	// key is the one that the called node has proved. The caller sets it.
+	key Key
 }
 
 // anotherToken says that a node does not know the cluster's secret.

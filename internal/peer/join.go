@@ -2,8 +2,10 @@ package peer
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 )
 
 // Joining is what a node says that is to become a member. It has no id yet.
@@ -25,6 +27,9 @@ type Joining struct {
 	// Remote is the caller's address, and Certified says that its certificate was verified. The called node sets both.
 	Remote    string `json:"-"`
 	Certified bool   `json:"-"`
+	// Proved is the join secret that the caller has proved, and Public says that anyone can derive it. The called node sets both.
+	Proved string `json:"-"`
+	Public bool   `json:"-"`
 
 	// GuestKey is the public key of a node without the token (guest.go).
 	GuestKey []byte `json:"guest_key,omitempty"`
@@ -61,6 +66,18 @@ func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission 
 	}
 	ch.close()
 	return j.admission, nil
+}
+
+// serveJoin responds to a join or status request.
+func (m *Mesh) serveJoin(ctx context.Context, conn net.Conn, g *greeting, join func(context.Context, Joining) ([]byte, error)) ([]byte, error) {
+	j := *g.Join
+	if j.Status {
+		return m.cfg.Status()
+	}
+	secure, ok := conn.(*tls.Conn)
+	j.Remote, j.Certified = fmt.Sprint(conn.RemoteAddr()), ok && len(secure.ConnectionState().VerifiedChains) > 0
+	j.Proved = string(g.key.Join)
+	return join(ctx, j)
 }
 
 // judgeJoining returns why a node that asks to join is not heard, nil if it is.

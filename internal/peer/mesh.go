@@ -19,9 +19,8 @@ type Config struct {
 	// Secret follows from the cluster's token; the same on all nodes. Who does not know it is
 	// not let in. It is never sent.
 	Secret []byte
-	// JoinSecret is what nodes that ask to join prove instead; nil for the same. It is another one where Secret
-	// follows from more than the cluster's token, which is all that they know.
-	JoinSecret []byte
+	// Keys, unless nil, replaces Secret. It returns the accepted keys, the preferred one first. One of them is current.
+	Keys func() []Key
 	// Node is this node's id, Instance that of its data directory.
 	Node     uint64
 	Instance string

@@ -10,7 +10,8 @@ import (
 func TestProbeAndGreet(t *testing.T) {
 	n := start(t, func(c *Config) {
 		cluster := c.Node - 1 // node 1 has none
-		c.ClusterID, c.JoinSecret = func() uint64 { return cluster }, []byte("token")
+		c.ClusterID = func() uint64 { return cluster }
+		c.Keys = func() []Key { return []Key{{Peer: c.Secret, Join: []byte("token"), Current: true, Valid: t.Context()}} }
 		c.Admit = func(h Hello) error {
 			if h.Node != 4 {
 				return ErrBarred

@@ -9,6 +9,8 @@ replicas: 3
 clusterState: auto
 # A Secret whose key "token" holds the cluster token. If empty, the chart generates one. Set it if you deploy with `helm template`.
 tokenSecret: ""
+# Replace the running cluster's token by that in tokenSecret (docs/security.md).
+changeToken: false
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. If set, clients and peers use TLS.

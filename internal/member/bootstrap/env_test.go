@@ -99,9 +99,11 @@ func (n *node) start() {
 	n.dir, err = datadir.Open(datadir.Config{FS: n.fs, Path: "data", New: id})
 	must(n.t, err)
 	cfg := peer.Config{
-		Secret: []byte(n.token + n.salt), JoinSecret: []byte(n.token), Node: n.ID, Instance: n.dir.Identity().Instance,
+		Secret: []byte(n.token + n.salt), Node: n.ID, Instance: n.dir.Identity().Instance,
 		ClusterID: func() uint64 { return n.cluster }, Admit: n.admit, Timeout: cmp.Or(n.timeout, patience), Log: slog.New(slog.NewTextHandler(n, nil)),
 	}
+	keys := []peer.Key{{Peer: cfg.Secret, Join: []byte(n.token), Current: true, Valid: context.Background()}}
+	cfg.Keys = func() []peer.Key { return keys }
 	n.guard = New(Config{Dir: n.dir, Mesh: cfg, JoinSecrets: []string{"migrated", "token"}, Initial: members(n.initial), Others: members(n.others)})
 	if !n.released {
 		cfg.Membership = func(uint64) peer.Membership { return n.guard.Describe(peer.Membership{}) }

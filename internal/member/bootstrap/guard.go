@@ -36,7 +36,7 @@ const (
 type Config struct {
 	// Dir is the node's data directory.
 	Dir *datadir.Dir
-	// Mesh is the configuration of the node's mesh. Probes use its identity, secret, TLS settings, timeout and log.
+	// Mesh is the configuration of the node's mesh. Probes use its identity, keys, TLS settings, timeout and log.
 	Mesh peer.Config
 	// JoinSecrets are the join secrets that a peer with the same token may have. There must be at least one.
 	JoinSecrets []string
@@ -83,7 +83,7 @@ func New(c Config) *Guard {
 	id, m := c.Dir.Identity(), c.Mesh
 	g := &Guard{
 		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil, callers: make(chan datadir.Member, 1),
-		mesh:  peer.Config{Secret: m.Secret, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
+		mesh:  peer.Config{Keys: m.Keys, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
 	g.listen, g.backups, g.allowEmpty, g.autoRestore = c.Listen, c.Backups, c.AllowEmpty, c.AutoRestore

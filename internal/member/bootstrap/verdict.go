@@ -60,7 +60,7 @@ func (g *Guard) HasTwin(ctx context.Context, urls []string, cluster uint64) bool
 func (g *Guard) probe(ctx context.Context, urls []string, cluster uint64) (found peer.Probed, err error) {
 	cfg := g.mesh
 	for _, secret := range g.secrets {
-		cfg.Secret = []byte(secret)
+		cfg.Secret, cfg.Keys = []byte(secret), nil
 		var refused *peer.RefusedError
 		if found, err = peer.Probe(ctx, cfg, urls, cluster); !errors.As(err, &refused) || refused.Proved {
 			break

@@ -59,6 +59,8 @@ type Config struct {
 	MinMembers      int
 	// ClusterToken sets clusters apart whose nodes have the same names and URLs.
 	ClusterToken string
+	// ChangeClusterToken makes ClusterToken replace the token of an existing cluster.
+	ChangeClusterToken bool
 	// InitialSplits are the keys at which a new cluster divides its keyspace among
 	// data shards, in rising order: one shard more than there are keys.
 	InitialSplits [][]byte

@@ -174,6 +174,7 @@ func (c *Config) clusterOptions() []option {
 		{name: "remove-dead-members-after", value: duration(&c.RemoveDeadAfter), help: "Remove a member that has been unreachable for this long (0: never)"},
 		{name: "min-members", value: number(&c.MinMembers, 1, math.MaxInt32), help: "Number of voting members that --remove-dead-members-after always leaves"},
 		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
+		{name: "change-cluster-token", value: toggle(&c.ChangeClusterToken), help: "Accept --initial-cluster-token beside the token of the existing cluster, and drop the old one when all members have the new one"},
 		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
 		{name: "replication-factor", value: number(&c.ReplicationFactor, 0, maxReplicationFactor), help: "Number of nodes that hold each shard of a new cluster (0: every node); latchkey placement changes it later"},
 		{name: "preferred-leaders", value: text(&c.PreferredLeaders), help: "Ordered list of the zones and nodes that should lead all shards, such as node=n1,zone=east; applies once, and latchkey placement changes it later"},

@@ -49,6 +49,7 @@ const (
 	// journalFormat is that of a node with Identity.Journal. Earlier releases cannot read the locks in a journal.
 	journalFormat = 6
 	// cappedFormat is that of a restored node until its cluster has taken over the cap on system voters and the leader preference.
+	// A node with Identity.TokenChanges has it too.
 	cappedFormat = 7
 )
 
@@ -101,6 +102,8 @@ type Identity struct {
 	// cluster's token, which is all that those know. Both are empty where nothing is.
 	JoinSecret string `json:"join_secret,omitempty"`
 	Salt       string `json:"salt,omitempty"`
+	// TokenChanges and the two secrets are the Keyring.
+	TokenChanges TokenChanges `json:"token_changes,omitzero"`
 	// Nodes are the cluster's first nodes by id, or those that were members when this one joined, this one among
 	// them; none stands for this one alone.
 	Nodes []Member `json:"nodes,omitempty"`
@@ -138,7 +141,7 @@ type Identity struct {
 
 // format is the version that a directory has with this identity.
 func (id *Identity) format() int {
-	if id.Restore.hasNewSettings() {
+	if id.Restore.hasNewSettings() || !id.TokenChanges.IsZero() {
 		return cappedFormat
 	}
 	if id.Journal {
@@ -196,7 +199,7 @@ type Config struct {
 type Dir struct {
 	fs   vfs.FS
 	path string
-	// mu protects id in Identity and MarkJournal, which are called while replicas run.
+	// mu protects id in Identity, MarkJournal and StoreKeyring, which are called while replicas run.
 	mu sync.Mutex
 	id Identity
 	// checked says that node.json had a checksum when it was read.

@@ -49,6 +49,8 @@ type Server struct {
 	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
 	// RollbackChecked, if not nil, is rollback.Guard.Checked.
 	RollbackChecked func() bool
+	// Attest, if not nil, is keyring.Ring.Attest.
+	Attest func(nonce []byte) []byte
 	// Probe, if not nil, returns an encoded health.Probe of this node.
 	Probe func(ctx context.Context) ([]byte, error)
 	// Quotas, if not nil, serves a request to this node's enforcer of tenant quotas.
@@ -91,6 +93,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.version
 	case request[0] == methodChecked:
 		serve = s.rollbackChecked
+	case request[0] == methodAttest:
+		serve = s.attest
 	case request[0] == methodProbe:
 		serve = s.probe
 	case request[0] == methodQuotas:

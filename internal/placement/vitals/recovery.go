@@ -6,6 +6,7 @@ type Precondition string
 // docs/check.md describes the preconditions.
 const (
 	Token        Precondition = "token"
+	TokenChange  Precondition = "token_change"
 	PeerList     Precondition = "peer_list"
 	Admission    Precondition = "admission"
 	Repair       Precondition = "repair"
@@ -16,7 +17,7 @@ const (
 )
 
 // Preconditions lists them all. It is read-only.
-var Preconditions = []Precondition{Token, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
+var Preconditions = []Precondition{Token, TokenChange, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
 
 // The labels of RecoverySetting.
 const (

@@ -75,6 +75,8 @@ func (o *options) timeout() time.Duration {
 // cluster is all nodes and the network between them. It must be made inside a
 // synctest bubble.
 type cluster struct {
+	keyrings keyrings
+
 	// neverQuiet sends every read to the leader, as for a busy shard. Most scripted runs test rules of that path.
 	neverQuiet atomic.Bool
 

@@ -56,7 +56,7 @@ func (p *process) config() member.Config {
 		heartbeat /= 2
 	}
 	return member.Config{
-		Identity: n.identity, Name: n.name, Autopilot: o.autopilot, PreferredLeaders: o.preferred,
+		Identity: n.identity, Keyring: p.keyring(), Name: n.name, Autopilot: o.autopilot, PreferredLeaders: o.preferred,
 		Storage: raft.HostConfig{
 			MarkJournal: func() error { return nil },
 

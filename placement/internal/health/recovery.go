@@ -14,7 +14,8 @@ var unmet = map[vitals.Precondition]struct {
 	problem             bool
 	consequence, remedy string
 }{
-	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the token with which the cluster was created or restored; its log says if that is the public default"},
+	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the cluster's token, or restart all members with a new one and --change-cluster-token; its log says if the cluster has the public default"},
+	vitals.TokenChange:  {true, "has not finished changing the cluster token", "restart each member with the same new token and --change-cluster-token, and remove lost members; until then the old token may be valid"},
 	vitals.PeerList:     {false, "might wait or create a second cluster after losing its data", "restart it with a list of exactly the members"},
 	vitals.Admission:    {false, "would not be admitted after losing its data", "finish the upgrade, or run latchkey member allow"},
 	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},

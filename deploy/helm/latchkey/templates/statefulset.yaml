@@ -10,9 +10,12 @@
 {{- if and (.Values.backup).autoRestore (eq .Values.clusterState "existing") }}
 {{- fail "backup.autoRestore cannot be combined with clusterState=existing" }}
 {{- end }}
+{{- if and .Values.changeToken (not .Values.tokenSecret) }}
+{{- fail "changeToken requires tokenSecret, the Secret with the new token" }}
+{{- end }}
 {{- /* Helm ignores unknown values, which must not happen to these. */}}
 {{- range $given := keys .Values }}
-{{- range list "holdClusterVersion" "tokenSecret" "clusterState" "tls" }}
+{{- range list "holdClusterVersion" "tokenSecret" "changeToken" "clusterState" "tls" }}
 {{- if and (ne $given .) (eq (regexReplaceAll "[-_]" (lower $given) "") (lower .)) }}
 {{- fail (printf "unknown value %s; use %s" $given .) }}
 {{- end }}
@@ -147,6 +150,9 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             - name: LATCHKEY_INITIAL_CLUSTER_TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ include "latchkey.tokenSecret" . }}, key: token}
+            {{- if .Values.changeToken }}
+            - {name: LATCHKEY_CHANGE_CLUSTER_TOKEN, value: "true"}
+            {{- end }}
             # Release 1.0 would reject the flag after a rollback of the image.
             - name: LATCHKEY_COMPACT_NEAR_QUOTA
               value: {{ include "latchkey.compactNearQuota" . | quote }}
