@@ -178,6 +178,9 @@ func (c *Cluster) Close() error {
 // Flags returns the node's command-line flags.
 func (n *Node) Flags() []string { return slices.Concat(n.args, n.cluster) }
 
+// AddFlags adds flags for the node's later starts.
+func (n *Node) AddFlags(flags ...string) { n.args = append(n.args, flags...) }
+
 // Launch starts the node's process, unless it runs.
 func (n *Node) Launch() error {
 	n.mu.Lock()
