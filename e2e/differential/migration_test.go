@@ -5,7 +5,6 @@ package differential
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,67 +19,17 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestMigration runs the commands of docs/migration.md: from an etcd to Latchkey by snapshot and by
-// make-mirror, and back. What the page says is carried over is, and what it says is lost is lost.
+// TestMigration runs the commands of docs/migration.md.
 func TestMigration(t *testing.T) {
 	hosts := harness.FreeHosts(t)
-	address := func(i int) string { return fmt.Sprint(hosts, i, ":2379") }
-	etcdAt := func(i int) func(*embed.Config) {
-		return func(c *embed.Config) { c.ListenClientUrls = urls(t, "http://"+address(i)) }
-	}
 	page := harness.OpenPage(t, "migration.md", "10.0.0.", hosts)
-	t.Run("by snapshot", func(t *testing.T) { moveBySnapshot(t, page, startEtcd(t, "etcd", etcdAt(9)), address(1)) })
-	page.Env = append(page.Env, "ETCDCTL_USER=")
-	t.Run("by mirror", func(t *testing.T) {
-		etcd := startEtcd(t, "etcd", etcdAt(9))
-		p := &harness.Process{T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: address(1)}
-		p.Start()
-		defer p.Kill()
-		moveByMirror(t, page, etcd, p)
-		startEtcd(t, "etcd", etcdAt(8))
-		page.Run("back")
-		moved, back := p.Client(), harness.Dial(t, address(8))
-		defer moved.Close()
-		defer back.Close()
-		want := mustDo(t, moved, clientv3.OpGet("\x00", clientv3.WithFromKey())).Get().Kvs
-		got := mustDo(t, back, clientv3.OpGet("\x00", clientv3.WithFromKey())).Get().Kvs
-		sameValues(t, got, want)
-	})
+	etcd := startEtcd(t, "etcd", func(c *embed.Config) { c.ListenClientUrls = urls(t, "http://"+hosts+"9:2379") })
+	p := &harness.Process{T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: hosts + "1:2379"}
+	p.Start()
+	moveByMirror(t, page, etcd, p)
+	p.Kill()
+	moveLive(t, page, hosts)
 	page.AllRun()
-}
-
-// moveBySnapshot moves an etcd with users to three nodes.
-func moveBySnapshot(t *testing.T, page *harness.Page, etcd *server, first string) {
-	t.Helper()
-	was, _ := savedOfEtcd(t, etcd, 600) // nothing ends before it has been compared
-	page.Env = append(page.Env, "ETCDCTL_USER=root:secret")
-	if out := page.Run("save"); !strings.Contains(out, fmt.Sprint(" ", was.all.Header.Revision, " ")) {
-		t.Errorf("the snapshot is of revision %d: %s", was.all.Header.Revision, out)
-	}
-	page.Run("token")
-	var stops []func()
-	for _, block := range []string{"restore", "start"} {
-		for i := 1; i <= 3; i++ {
-			node := []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}
-			if block == "restore" {
-				page.Run(block, node...)
-			} else {
-				stops = append(stops, page.Start(block, node...))
-			}
-		}
-	}
-	page.Run("compare")
-	root := dialAs(t, first, "root", "secret")
-	defer root.Close()
-	if next := token(t, root); next <= was.token {
-		t.Errorf("token %d after %d", next, was.token)
-	}
-	if l, err := root.KeepAliveOnce(t.Context(), longLease); err != nil || l.TTL != 600 {
-		t.Errorf("the lease: %v, %v", l, err)
-	}
-	for _, stop := range stops {
-		stop()
-	}
 }
 
 // moveByMirror moves an etcd's keys to a node.

@@ -6,6 +6,13 @@ import (
 	"sync"
 )
 
+// AddEtcd makes etcd and etcdutl available to the page's commands.
+func (p *Page) AddEtcd() {
+	p.tb.Helper()
+	Must(p.tb, "etcd", buildShared(filepath.Join("..", "..", "bench", "peers"), "go.etcd.io/etcd/server/v3", filepath.Join(p.Bin, "etcd")))
+	Must(p.tb, "etcdutl", buildShared(filepath.Join("..", "..", "tools"), "go.etcd.io/etcd/etcdutl/v3", filepath.Join(p.Bin, "etcdutl")))
+}
+
 // Etcdctl builds etcd's command-line client once, from the tools module, and
 // returns the folder that it is in.
 var Etcdctl = sync.OnceValues(func() (string, error) {

@@ -21,6 +21,7 @@ const helpIntro = `Usage:
   latchkey snapshot ... verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)
   latchkey undo ...     return a prefix to an earlier state (undo --help)
+  latchkey migrate ...  move a cluster from or to etcd (migrate --help)
   latchkey completion   print a shell completion script (completion --help)
   latchkey version      print the version, as --version does
   latchkey help         print this help, as --help does

@@ -1,0 +1,41 @@
+package command
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/latchkey-db/latchkey/internal/command/migrate"
+)
+
+func migrateCommand(s Streams) *cobra.Command {
+	var (
+		c  connection
+		to string
+	)
+	cmd := &cobra.Command{
+		Use: "migrate FILE", Short: "Freeze an etcd or Latchkey cluster and save a snapshot for the other kind", Args: arguments(1, 1),
+		Long: `Freeze an etcd or Latchkey cluster and save a snapshot for the other kind.
+
+--endpoints must list every member of the old cluster, which then refuses all
+writes. The command renews its leases, and exits with 0 after you have stopped
+it. Start the new cluster only then. See docs/migration.md.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if to != "latchkey" && to != "etcd" {
+				return fmt.Errorf("--to must be latchkey or etcd; %w", errUsage)
+			}
+			etcd, err := c.open(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer func() { _ = etcd.Close() }()
+			return explainFailure(cmd.Context(), migrate.Run(cmd.Context(), migrate.Config{
+				Client: etcd, Timeout: c.commandTimeout, ToEtcd: to == "etcd", Path: args[0],
+				Say: func(text string) { _, _ = fmt.Fprintln(s.Err, escape(text)) },
+			}))
+		},
+	}
+	c.register(cmd, s.Environ)
+	cmd.Flags().StringVar(&to, "to", "", "`kind` of the new cluster: latchkey or etcd (required)")
+	return cmd
+}

@@ -1,0 +1,146 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+)
+
+const (
+	// interval separates the rounds of checks, renewals and probes.
+	interval = 100 * time.Millisecond
+	// saves bounds the snapshots that writes from before the freeze may outdate.
+	saves = 5
+)
+
+// Config describes a migration.
+type Config struct {
+	// Client has one endpoint for each member of the old cluster.
+	Client *clientv3.Client
+	// Timeout bounds each request, and each pause in the snapshot's transfer.
+	Timeout time.Duration
+	// ToEtcd is set if the old cluster is Latchkey.
+	ToEtcd bool
+	// Path is the snapshot to create.
+	Path string
+	// Say tells the operator about the old cluster's state and the next step.
+	Say func(string)
+}
+
+type migration struct {
+	Config
+
+	members []member
+	keeper  keeper
+	// saved is the state that the snapshot holds.
+	saved state
+	// attached has the leases of the snapshot's keys, if the old cluster can expire them.
+	attached map[int64]bool
+}
+
+// Run returns nil after the old cluster has stopped in the state of the snapshot. Otherwise it leaves no snapshot.
+func Run(ctx context.Context, c Config) error {
+	if _, err := os.Lstat(c.Path); err == nil {
+		return fmt.Errorf("%s exists; delete it and all directories that were restored from it", c.Path)
+	}
+	m := &migration{Config: c, keeper: keeper{client: c.Client}}
+	defer m.disconnect()
+	if err := m.connect(ctx); err != nil {
+		return err
+	}
+	wasFrozen, err := m.frozen(ctx, m.members[0].conn)
+	if err != nil {
+		return err
+	}
+	// Renewals start first, because a frozen etcd never answers one for an expired lease.
+	defer m.keeper.close()
+	if err := m.adoptLeases(ctx); err != nil {
+		return err
+	}
+	stop := repeat(ctx, m.keeper.renew)
+	defer stop()
+	if err := m.freezeAndSave(ctx); err != nil {
+		// After an earlier run, a new cluster may exist.
+		if wasFrozen || m.thaw(context.WithoutCancel(ctx)) != nil {
+			m.Say("the old cluster may still be frozen; to cancel the migration, run: etcdctl alarm disarm")
+		}
+		return err
+	}
+	m.Say(fmt.Sprintf("frozen at revision %d with %d keys; restore %s on the new nodes, and then kill all old members", m.saved.revision, m.saved.keys, m.Path))
+	err = m.guard(ctx)
+	stopped := time.Now()
+	if stop(); err == nil {
+		err = m.keeper.outlived(m.attached, stopped)
+	}
+	if err != nil {
+		m.Say("do not start the new cluster, and delete its directories; with the old cluster running, migrate again or cancel with: etcdctl alarm disarm")
+		return errors.Join(err, os.Remove(m.Path))
+	}
+	m.Say("all old members refuse connections; start the new cluster")
+	return nil
+}
+
+// repeat calls f at intervals until stop is called. stop waits for it, and is idempotent.
+func repeat(ctx context.Context, f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for timing.Sleep(ctx, interval) {
+			f(ctx)
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func (m *migration) adoptLeases(ctx context.Context) error {
+	bounded, cancel := context.WithTimeout(ctx, m.Timeout)
+	defer cancel()
+	list, err := m.Client.Leases(bounded)
+	if err != nil {
+		return fmt.Errorf("list leases: %w", err)
+	}
+	m.keeper.adopt(list.Leases)
+	m.keeper.renew(ctx)
+	return nil
+}
+
+func (m *migration) freezeAndSave(ctx context.Context) error {
+	err := m.freeze(ctx)
+	if err != nil {
+		return err
+	}
+	for range saves {
+		if err = m.save(ctx); !errors.Is(err, errChanged) {
+			break
+		}
+	}
+	return err
+}
+
+// guard waits until all members have stopped. It fails if the snapshot becomes outdated.
+func (m *migration) guard(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	defer repeat(ctx, func(ctx context.Context) {
+		// Requests fail in many ways while the members stop.
+		if err := m.verify(ctx); errors.Is(err, errChanged) || errors.Is(err, errThawed) || errors.Is(err, errCorrupt) || denied(err) {
+			fail(err)
+		}
+	})()
+	for !m.stopped(ctx) {
+		if !timing.Sleep(ctx, interval) {
+			break
+		}
+	}
+	return context.Cause(ctx)
+}

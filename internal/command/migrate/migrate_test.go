@@ -1,0 +1,187 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.uber.org/zap"
+
+	"github.com/latchkey-db/latchkey/latchkeytest"
+	"github.com/latchkey-db/latchkey/lock/queue"
+)
+
+type fixture struct {
+	*latchkeytest.Server
+
+	t *testing.T
+	m *migration
+}
+
+func newFixture(t *testing.T, s *latchkeytest.Server) *fixture {
+	t.Helper()
+	c := Config{Client: s.Client, Timeout: time.Minute, ToEtcd: true, Path: filepath.Join(t.TempDir(), "db"), Say: func(string) {}}
+	return &fixture{s, t, &migration{Config: c, keeper: keeper{client: s.Client}}}
+}
+
+func (f *fixture) must(_ any, err error) {
+	f.t.Helper()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) hold(value string, ttl int64) clientv3.LeaseID {
+	lease, err := f.Client.Grant(f.t.Context(), ttl)
+	f.must(lease, err)
+	f.must(f.Client.Put(f.t.Context(), "lock/1", value, clientv3.WithLease(lease.ID)))
+	return lease.ID
+}
+
+// run migrates, and calls saved when the snapshot exists. It checks that only a success leaves a file.
+func (f *fixture) run(ctx context.Context, saved func()) error {
+	f.m.Say = func(text string) {
+		if strings.HasPrefix(text, "frozen at") {
+			saved()
+		}
+	}
+	err := Run(ctx, f.m.Config)
+	if left, _ := os.ReadDir(filepath.Dir(f.m.Path)); (len(left) > 0) != (err == nil) {
+		f.t.Errorf("files after result %v: %v", err, left)
+	}
+	return err
+}
+
+func (f *fixture) isFrozen() bool {
+	_, err := f.Client.Put(f.t.Context(), "probe", "")
+	return errors.Is(err, rpctypes.ErrCorrupt)
+}
+
+func TestNoLeaseExpiresDuringTheFreeze(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.hold("", 5)
+	f.must(nil, f.run(t.Context(), func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+		defer cancel()
+		if resp := <-f.Client.Watch(ctx, "lock/1"); len(resp.Events) > 0 {
+			t.Error("the abandoned lock expired after the snapshot")
+		}
+		f.Stop()
+	}))
+}
+
+func TestUnconfirmedLeaseFails(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.hold("", 3)
+	err := f.run(t.Context(), func() {
+		f.Stop()
+		<-time.After(3 * time.Second) // as if a member had run on, out of the command's reach
+	})
+	if err == nil || !strings.Contains(err.Error(), "may have expired") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestChangeAfterTheSnapshotFails(t *testing.T) {
+	slip := func(op clientv3.Op) func(*fixture) {
+		return func(f *fixture) {
+			f.must(nil, f.m.thaw(t.Context()))
+			f.must(f.Client.Do(t.Context(), op))
+			f.must(f.m.alarm(t.Context(), f.Client.ActiveConnection(), pb.AlarmRequest_ACTIVATE))
+		}
+	}
+	for name, change := range map[string]func(*fixture){
+		"put":    slip(clientv3.OpPut("lock/1", "new")),
+		"delete": slip(clientv3.OpDelete("lock/1")),
+		"role":   func(f *fixture) { f.must(f.Client.RoleAdd(t.Context(), "new")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, latchkeytest.Start(t, "--initial-splits=a"))
+			f.hold("", 600)
+			if err := f.run(t.Context(), func() { change(f) }); !errors.Is(err, errChanged) {
+				t.Errorf("got %v", err)
+			}
+			f.must(nil, f.run(t.Context(), f.Stop))
+		})
+	}
+}
+
+func TestRefusalLeavesTheClusterAsItWas(t *testing.T) {
+	for text, prepare := range map[string]func(*fixture){
+		"--to names":       func(f *fixture) { f.m.ToEtcd = false },
+		"lock API":         func(f *fixture) { f.hold(queue.Mark+"{}", 600) },
+		"no such file":     func(f *fixture) { f.m.Path += "/missing/db" },
+		"repeats a member": func(f *fixture) { f.Client.SetEndpoints(f.Endpoint, f.URL) },
+		"lacks member":     func(f *fixture) { f.must(f.Client.MemberAddAsLearner(t.Context(), []string{f.URL})) },
+		"CORRUPT": func(f *fixture) {
+			f.must(pb.NewMaintenanceClient(f.Client.ActiveConnection()).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT}))
+		},
+	} {
+		t.Run(text, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, latchkeytest.Start(t, "--initial-cluster-token=0123456789abcdef0123456789abcdef"))
+			prepare(f)
+			was := f.isFrozen()
+			if err := f.run(t.Context(), f.Stop); err == nil || !strings.Contains(err.Error(), text) || f.isFrozen() != was {
+				t.Errorf("got %v, or the alarms changed", err)
+			}
+		})
+	}
+}
+
+func TestClusterStaysFrozenOnceASnapshotExisted(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	interrupted := f.run(ctx, cancel)
+	f.m.ToEtcd = false
+	if failed := f.run(t.Context(), nil); interrupted == nil || failed == nil || !f.isFrozen() {
+		t.Errorf("the cluster accepts writes, or a run succeeded: %v, %v", interrupted, failed)
+	}
+}
+
+func TestExpiredLeaseOfFrozenEtcdBlocksNoOther(t *testing.T) {
+	t.Parallel()
+	c, ctx := embed.NewConfig(), t.Context()
+	c.Dir, c.ZapLoggerBuilder = t.TempDir(), embed.NewZapLoggerBuilder(zap.NewNop())
+	c.ListenClientUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
+	c.ListenPeerUrls, c.EnableGRPCGateway = c.ListenClientUrls, false
+	etcd, err := embed.StartEtcd(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer etcd.Close()
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{etcd.Clients[0].Addr().String()}, Logger: zap.NewNop()})
+	f := newFixture(t, &latchkeytest.Server{Client: client})
+	f.must(client, err)
+	defer client.Close()
+	healthy, expired := f.hold("", 600), f.hold("", 2)
+	f.must(f.m.alarm(ctx, client.ActiveConnection(), pb.AlarmRequest_ACTIVATE))
+	for range time.Tick(interval) {
+		resp, err := client.TimeToLive(ctx, expired)
+		if f.must(resp, err); resp.TTL < 0 {
+			break
+		}
+	}
+	defer f.m.keeper.close()
+	f.must(nil, f.m.adoptLeases(ctx))
+	for range 3 {
+		f.m.keeper.renew(ctx)
+	}
+	if leases := f.m.keeper.leases; len(leases) != 1 || leases[int64(healthy)].ttl == 0 {
+		t.Errorf("renewals: %v", leases)
+	}
+}
