@@ -115,6 +115,7 @@ type Config struct {
 
 	// PingMinTime is the shortest time between two pings of a client; one that
 	// pings more often is disconnected.
+	// It does not apply to ServeTLS with AllTraffic.
 	PingMinTime time.Duration
 	// PingInterval is the idle time after which the server pings a client. PingTimeout bounds the wait for the reply.
 	PingInterval, PingTimeout time.Duration

@@ -40,13 +40,16 @@ const streamWorkers = 64
 // would reach on a fast, high-latency link, because gRPC's bandwidth estimation costs a ping for almost every message.
 const connWindow = 16 << 20
 
+// anyPings admits every ping, as etcd does on a TLS port that also serves HTTP. A MinTime of 0 would mean gRPC's default.
+var anyPings = keepalive.EnforcementPolicy{MinTime: -1, PermitWithoutStream: true}
+
 // Server serves the API on any number of listeners.
 type Server struct {
 	config Config
-	// grpc serves gRPC connections. inner serves the calls that arrive through net/http, directly or over pipe. Both have
-	// the same services, except that only grpc has LockStream.
-	grpc, inner *grpc.Server
-	pipe        *bufconn.Listener
+	// grpc serves gRPC connections, and sharedTLS those of a TLS port that also serves HTTP. inner serves the calls that
+	// arrive through net/http, directly or over pipe. All have the same services, except that inner lacks LockStream.
+	grpc, sharedTLS, inner *grpc.Server
+	pipe                   *bufconn.Listener
 	// gateway is nil if the JSON APIs are disabled.
 	gateway *gateway
 	// http has a server for each Traffic that includes HTTP.
@@ -123,7 +126,6 @@ func NewServer(c Config) (*Server, error) {
 		limiter: s.limiter, cluster: c.Backend.Cluster, leases: c.Backend.Leases, streams: s.streams, metrics: metrics, clients: s.clients, log: s.log,
 		requests: newRequestLog(s.log, services.gate, c.SlowRequest), hints: hints{leaders: c.Leaders, gate: services.gate},
 	}
-	s.grpc = grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams), grpc.NumStreamWorkers(streamWorkers))...)
 	register := func(server *grpc.Server) {
 		g := limitedRegistrar{server, s.limiter}
 		services.register(g)
@@ -131,11 +133,16 @@ func NewServer(c Config) (*Server, error) {
 			service.Register(g, host{gate: services.gate, requests: steps.requests})
 		}
 	}
-	register(s.grpc)
 	s.mux = newCallMux(&s.config)
-	latchkeyv1.RegisterLockStreamServer(s.grpc, &lockStreamService{
-		mux: s.mux, steps: steps, kv: services.kv, locks: services.locks, paths: s.paths,
-	})
+	lockStream := &lockStreamService{mux: s.mux, steps: steps, kv: services.kv, locks: services.locks, paths: s.paths}
+	outer := func(pings keepalive.EnforcementPolicy) *grpc.Server {
+		server := grpc.NewServer(append(s.options(steps, codec, c.MaxConcurrentStreams),
+			grpc.NumStreamWorkers(streamWorkers), grpc.KeepaliveEnforcementPolicy(pings))...)
+		register(server)
+		latchkeyv1.RegisterLockStreamServer(server, lockStream)
+		return server
+	}
+	s.grpc, s.sharedTLS = outer(keepalive.EnforcementPolicy{MinTime: c.PingMinTime}), outer(anyPings)
 	metrics.initialize(s.grpc)
 	// All clients of the JSON gateway share one connection, so the per-connection stream limit must not apply to it.
 	s.inner = grpc.NewServer(s.options(steps, codec, math.MaxUint32)...)
@@ -191,7 +198,6 @@ func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32)
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(most),
 		grpc.StaticConnWindowSize(connWindow),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: s.config.PingMinTime}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: s.config.PingInterval, Timeout: s.config.PingTimeout}),
 		// Stop must wait for all handlers.
 		grpc.WaitForHandlers(true),
@@ -267,7 +273,10 @@ func (s *Server) Stop(ctx context.Context) {
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
-		s.grpc.GracefulStop()
+		var both sync.WaitGroup
+		both.Go(s.grpc.GracefulStop)
+		both.Go(s.sharedTLS.GracefulStop)
+		both.Wait()
 	}()
 	for _, h := range s.http {
 		if err := h.Shutdown(ctx); err != nil {
@@ -282,6 +291,7 @@ func (s *Server) Stop(ctx context.Context) {
 	}
 	s.closeConns()
 	s.grpc.Stop()
+	s.sharedTLS.Stop()
 	<-drained
 	if s.gateway != nil {
 		s.gateway.close()

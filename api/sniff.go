@@ -1,13 +1,17 @@
 package api
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,10 +20,10 @@ import (
 )
 
 const (
-	// sniffTimeout bounds the wait for a connection's first request. A silent connection goes to gRPC, whose clients
-	// connect before they call.
-	sniffTimeout = 10 * time.Second
-	// sniffBytes bounds the bytes read to find the first request. frameBytes is HTTP/2's initial maximum frame size.
+	// sniffTimeout bounds the wait for a connection's preface, and for the rest of a frame. It is gRPC's handshake timeout.
+	sniffTimeout = 2 * time.Minute
+	// sniffBytes bounds the headers of the first request. frameBytes is HTTP/2's initial maximum frame size, and also
+	// bounds the frames that are kept while there is no request.
 	sniffBytes, frameBytes = 1 << 20, 1 << 14
 )
 
@@ -32,50 +36,108 @@ type replayed struct {
 
 	// from reads the consumed bytes, and then the connection.
 	from io.Reader
+	// to writes to the connection.
+	to io.Writer
 }
 
 // Read implements io.Reader.
 func (r *replayed) Read(p []byte) (int, error) { return r.from.Read(p) }
 
-// sniff reads an HTTP/2 connection up to its first request and reports whether that is a gRPC call. The returned
-// connection replays from the start. A gRPC client waits for the server's SETTINGS, so sniff sends an empty frame. The
-// real server sends its own later, and the client acknowledges both.
-func sniff(c *tls.Conn) (_ net.Conn, grpc bool) {
-	var seen bytes.Buffer
-	grpc = true
-	if err := c.SetReadDeadline(time.Now().Add(sniffTimeout)); err == nil {
-		grpc = firstIsGRPC(c, io.TeeReader(io.LimitReader(c, sniffBytes), &seen))
-		_ = c.SetReadDeadline(time.Time{}) // if this fails, so does the next read
-	}
-	all := io.MultiReader(&seen, c)
-	if grpc {
-		return &replayed{Conn: c, state: c.ConnectionState(), from: all}, true
-	}
-	return &replayed{Conn: c, state: c.ConnectionState(), from: &ackFilter{from: all, left: len(http2.ClientPreface)}}, false
+// Write implements io.Writer.
+func (r *replayed) Write(p []byte) (int, error) { return r.to.Write(p) }
+
+// sniffer acts as the server of an HTTP/2 connection until its first request, which may come at any time. It exchanges
+// SETTINGS, for which clients wait, and pings.
+type sniffer struct {
+	conn   net.Conn
+	config *Config
+	from   *bufio.Reader
+	// seen has the bytes to replay.
+	seen bytes.Buffer
+	// acked is set after the client's first SETTINGS frame was acknowledged.
+	acked bool
 }
 
-// firstIsGRPC reports whether a connection's first request is a gRPC call. It returns true if it cannot read one.
-func firstIsGRPC(w io.Writer, r io.Reader) bool {
-	preface := make([]byte, len(http2.ClientPreface))
-	if _, err := io.ReadFull(r, preface); err != nil || string(preface) != http2.ClientPreface {
-		return true
+var errNoPreface = errors.New("the client sent no HTTP/2 preface")
+
+// sniff reads an HTTP/2 connection up to its first request and reports whether that is a gRPC call. The returned
+// connection replays from the start, without the pings.
+func sniff(c *tls.Conn, config *Config) (_ net.Conn, grpc bool, err error) {
+	s := &sniffer{conn: c, config: config, from: bufio.NewReaderSize(c, frameHead)}
+	if grpc, err = s.firstIsGRPC(); err != nil {
+		return nil, false, err
 	}
-	framer := http2.NewFramer(w, r)
+	r := &replayed{Conn: c, state: c.ConnectionState(), from: io.MultiReader(&s.seen, s.from), to: &ackDropper{to: c, done: !s.acked}}
+	if !grpc {
+		r.from = &ackFilter{from: r.from, left: len(http2.ClientPreface)}
+	}
+	return r, grpc, c.SetDeadline(time.Time{})
+}
+
+// firstIsGRPC reports whether the first request is a gRPC call. In doubt it returns false, because net/http serves both kinds.
+func (s *sniffer) firstIsGRPC() (bool, error) {
+	limited := &io.LimitedReader{R: io.TeeReader(s.from, &s.seen), N: sniffBytes}
+	s.allow(sniffTimeout)
+	preface := make([]byte, len(http2.ClientPreface))
+	if _, err := io.ReadFull(limited, preface); err != nil || string(preface) != http2.ClientPreface {
+		return false, errNoPreface
+	}
+	framer := http2.NewFramer(s.conn, limited)
 	framer.SetMaxReadFrameSize(frameBytes)
 	framer.MaxHeaderListSize = sniffBytes
 	framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
-	if err := framer.WriteSettings(); err != nil {
-		return true
-	}
-	for {
-		frame, err := framer.ReadFrame()
-		if err != nil {
-			return true
+	err := framer.WriteSettings()
+	for err == nil && s.seen.Len() < frameBytes {
+		before := s.seen.Len()
+		limited.N = sniffBytes
+		var frame http2.Frame
+		if frame, err = s.next(framer); err != nil {
+			break
 		}
-		if headers, ok := frame.(*http2.MetaHeadersFrame); ok {
-			return isCall(headers.Fields)
+		switch f := frame.(type) {
+		case *http2.MetaHeadersFrame:
+			return isCall(f.Fields), nil
+		case *http2.GoAwayFrame:
+			return false, nil
+		case *http2.SettingsFrame:
+			if !f.IsAck() && !s.acked {
+				s.acked, err = true, framer.WriteSettingsAck()
+			}
+		case *http2.PingFrame:
+			if s.seen.Truncate(before); !f.IsAck() {
+				err = framer.WritePing(true, f.Data)
+			}
 		}
 	}
+	if errors.As(err, new(http2.StreamError)) {
+		return false, nil // a malformed request does not end its connection
+	}
+	return false, err
+}
+
+// next waits for a frame. Like gRPC's server, it pings an idle client, and fails if that stays silent.
+func (s *sniffer) next(framer *http2.Framer) (http2.Frame, error) {
+	if !s.acked {
+		return framer.ReadFrame() // the first SETTINGS frame belongs to the preface
+	}
+	s.allow(s.config.PingInterval)
+	_, err := s.from.Peek(1)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		s.allow(s.config.PingTimeout)
+		if err = framer.WritePing(false, [8]byte{}); err == nil {
+			_, err = s.from.Peek(1)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.allow(sniffTimeout)
+	return framer.ReadFrame()
+}
+
+// allow sets the deadline of reads and writes.
+func (s *sniffer) allow(d time.Duration) {
+	_ = s.conn.SetDeadline(time.Now().Add(d)) // if this fails, so does the next read
 }
 
 func isCall(fields []hpack.HeaderField) bool {
@@ -112,8 +174,8 @@ func (a *ackFilter) Read(p []byte) (int, error) {
 		if _, err := io.ReadFull(a.from, head); err != nil {
 			return 0, err
 		}
-		length := int(binary.BigEndian.Uint32(head) >> 8)
-		if http2.FrameType(head[3]) == http2.FrameSettings && http2.Flags(head[4]).Has(http2.FlagSettingsAck) && length == 0 {
+		length, ack := parseHead(head)
+		if ack {
 			a.done = true
 			break
 		}
@@ -129,6 +191,44 @@ func (a *ackFilter) Read(p []byte) (int, error) {
 	n, err := a.from.Read(p)
 	a.left -= n
 	return n, err
+}
+
+// parseHead returns the payload length in a frame's header, and whether the frame acknowledges SETTINGS.
+func parseHead(head []byte) (length int, ack bool) {
+	length = int(binary.BigEndian.Uint32(head) >> 8)
+	return length, http2.FrameType(head[3]) == http2.FrameSettings && http2.Flags(head[4]).Has(http2.FlagSettingsAck) && length == 0
+}
+
+// ackDropper drops the server's first acknowledgement of SETTINGS, because sniff has already sent one.
+type ackDropper struct {
+	to io.Writer
+	// pending is the start of an incomplete frame.
+	pending []byte
+	done    bool
+}
+
+// Write implements io.Writer.
+func (a *ackDropper) Write(p []byte) (int, error) {
+	if a.done {
+		return a.to.Write(p)
+	}
+	all, whole := slices.Concat(a.pending, p), 0
+	for len(all)-whole >= frameHead {
+		length, ack := parseHead(all[whole:])
+		if ack {
+			all = slices.Delete(all, whole, whole+frameHead)
+			whole, a.done = len(all), true
+		}
+		if whole+frameHead+length > len(all) {
+			break
+		}
+		whole += frameHead + length
+	}
+	a.pending = bytes.Clone(all[whole:])
+	if _, err := a.to.Write(all[:whole]); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // tlsKey is the context key for the TLS state of a replayed connection, which net/http treats as plaintext.

@@ -37,7 +37,11 @@ func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
 		}
 		var servers sync.WaitGroup
 		if t.grpc() {
-			servers.Go(func() { s.served("grpc over TLS", s.grpc.Serve(&branch{f, f.grpc})) })
+			g := s.grpc
+			if t == AllTraffic {
+				g = s.sharedTLS
+			}
+			servers.Go(func() { s.served("grpc over TLS", g.Serve(&branch{f, f.grpc})) })
 		}
 		if h := s.http[t]; h != nil {
 			servers.Go(func() { s.served("https", h.Serve(&branch{f, f.http})) })
@@ -107,16 +111,24 @@ func (f *fork) run() error {
 // handshake performs the TLS handshake and passes the connection to its server.
 func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 	secure := tls.Server(raw, f.config)
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	bounded, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	if err := secure.HandshakeContext(ctx); err != nil {
-		f.logFailure(ctx, raw.RemoteAddr(), err)
+	if err := secure.HandshakeContext(bounded); err != nil {
+		f.logFailure(bounded, raw.RemoteAddr(), err)
 		_ = raw.Close()
 		return
 	}
 	to, served := (chan<- net.Conn)(f.http), net.Conn(secure)
 	if c, ok := raw.(*conn); ok && c.onlyHTTP2 && f.traffic == AllTraffic {
-		to, served = f.sniff(secure)
+		stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+		sniffed, grpc, err := sniff(secure, &f.server.config)
+		if stop(); err != nil {
+			_ = raw.Close()
+			return
+		}
+		if served = sniffed; grpc {
+			to = f.grpc
+		}
 	}
 	if f.traffic == GRPCTraffic {
 		to = f.grpc
@@ -139,15 +151,6 @@ func (f *fork) logFailure(ctx context.Context, client net.Addr, err error) {
 	f.rejections.Do(func() {
 		f.server.log.LogAttrs(ctx, slog.LevelWarn, "rejected a client's TLS connection; check its certificate and TLS settings", attrs...)
 	})
-}
-
-// sniff chooses the server for a client that offers only HTTP/2. It returns that server's channel and the connection for it.
-func (f *fork) sniff(secure *tls.Conn) (chan<- net.Conn, net.Conn) {
-	c, grpc := sniff(secure)
-	if grpc {
-		return f.grpc, c
-	}
-	return f.http, c
 }
 
 func (f *fork) close() error {

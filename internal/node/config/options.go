@@ -156,7 +156,7 @@ func (c *Config) limitOptions() []option {
 		{name: "budget-streams", value: number(&c.Budgets.Streams, 0, maxBudget), help: "Number of open streams, and separately of calls that wait for a lock (0: one per 64 KiB of the memory limit)"},
 		{name: "budget-watchers", value: number(&c.Budgets.Watchers, 0, maxBudget), help: "Number of watches (0: one per 4 KiB of the memory limit)"},
 		{name: "budget-connections", value: number(&c.Budgets.Connections, 0, maxBudget), help: "Number of client connections (0: the open file limit less a quarter or 2048, and at most one per 64 KiB of the memory limit)"},
-		{name: "grpc-keepalive-min-time", value: duration(&c.PingMinTime), help: "Minimum interval between client pings; a client that pings more often is disconnected"},
+		{name: "grpc-keepalive-min-time", value: duration(&c.PingMinTime), help: "Minimum interval between client pings; a client that pings more often is disconnected, except on a TLS port that also serves HTTP"},
 		{name: "grpc-keepalive-interval", value: duration(&c.PingInterval), help: "Idle time after which the server pings a client"},
 		{name: "grpc-keepalive-timeout", value: duration(&c.PingTimeout), help: "Time to wait for a ping response before closing the connection"},
 		{name: "watch-progress-notify-interval", value: duration(&c.ProgressInterval), help: "Interval between progress notifications on an idle watch (0s: 10 minutes)"},
