@@ -21,10 +21,10 @@ func buildInfo() *debug.BuildInfo {
 	return &debug.BuildInfo{}
 }
 
-// WriteVersion writes what --version prints.
+// WriteVersion writes what --version prints. The last line is for programs that launch etcd.
 func WriteVersion(w io.Writer) error {
-	_, err := fmt.Fprintf(w, "latchkey %s\netcd API %s\n%s %s/%s\ncommit %s\n",
-		Version, version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit())
+	_, err := fmt.Fprintf(w, "latchkey %s\netcd API %s\n%s %s/%s\ncommit %s\netcd Version: %s\n",
+		Version, version.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH, Commit(), version.Version)
 	if err != nil {
 		return fmt.Errorf("write version: %w", err)
 	}
