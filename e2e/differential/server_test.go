@@ -97,6 +97,9 @@ func startEtcd(t *testing.T, name string, change ...func(*embed.Config)) *server
 	if c.ListenClientUrls[0].Port() == "0" {
 		addr = e.Clients[0].Addr().String()
 	}
+	if c.ClientAutoTLS {
+		return dial(t, name, addr, overTLS())
+	}
 	return dial(t, name, addr)
 }
 
@@ -128,13 +131,18 @@ func launchLatchkey(t *testing.T, flags ...string) (started func() string) {
 	if err != nil {
 		t.Fatalf("configure latchkey: %v", err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	var listeners []net.Listener
+	address := c.ListenClientURLs[0].Host
+	if c.ListenClientURLs[0].Scheme == "http" { // a node serves TLS only on ports that it opens itself
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		listeners, address = []net.Listener{l}, l.Addr().String()
 	}
 	start := sync.OnceValues(func() (*node.Node, error) {
 		return node.Start(node.Options{
-			Config: c, Log: slog.New(slog.DiscardHandler), Listeners: []net.Listener{l}, RaftFS: vfs.Wrap(hasty{vfs.Default}, faultless{}),
+			Config: c, Log: slog.New(slog.DiscardHandler), Listeners: listeners, RaftFS: vfs.Wrap(hasty{vfs.Default}, faultless{}),
 			ReshardSpacing: time.Millisecond, Stop: t.Context().Done(),
 		})
 	})
@@ -152,7 +160,7 @@ func launchLatchkey(t *testing.T, flags ...string) (started func() string) {
 		if _, err := start(); err != nil {
 			t.Fatalf("start latchkey: %v", err)
 		}
-		return l.Addr().String()
+		return address
 	}
 }
 
@@ -208,9 +216,10 @@ func (h hasty) ReuseForWrite(from, to string) (vfs.File, error) {
 // etcd knows a moment after its start.
 func dial(t *testing.T, name, address string, options ...grpc.DialOption) *server {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+address, append(options,
+	conn, err := grpc.NewClient("passthrough:///"+address, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswerBytes), grpc.MaxCallSendMsgSize(maxAnswerBytes)))...)
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswerBytes), grpc.MaxCallSendMsgSize(maxAnswerBytes)),
+	}, options...)...)
 	if err != nil {
 		t.Fatalf("dial %s: %v", name, err)
 	}
