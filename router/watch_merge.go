@@ -18,6 +18,8 @@ type mergedWatcher struct {
 	// Events at or below revision after are dropped. It is the last delivered revision, or initially the watcher's creation
 	// revision if start is 0. Sub-watchers open one by one, so the first ones can receive events from before the creation.
 	after int64
+	// created is the revision at the creation of a watcher with a start revision, and otherwise 0.
+	created int64
 	// ended is set once the watcher is closed or compacted.
 	ended bool
 }
@@ -55,6 +57,8 @@ func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from
 	}
 	if m.start == 0 && from == nil {
 		m.after = rev
+	} else if from == nil {
+		m.created = max(rev, o.After)
 	}
 	return m, rev
 }
@@ -91,6 +95,9 @@ func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 		if compacted != 0 {
 			m.close()
 			return mvcc.WatchBatch{ID: m.id, CompactRev: max(compacted, m.g.r.system.State().Order.Compacted)}, true, nil
+		}
+		if m.awaitPast() {
+			break
 		}
 		if b, ok := m.take(m.complete()); ok {
 			m.shed()
@@ -140,13 +147,16 @@ func (m *mergedWatcher) complete() int64 {
 	return low
 }
 
-func (p *subWatcher) complete() int64 {
+func (p *subWatcher) complete() (rev int64) {
 	if n := len(p.buffered); n > 0 {
-		return p.buffered[n-1].Kv.ModRevision
+		rev = p.buffered[n-1].Kv.ModRevision
+		// A remote watcher's cursor can pass events that a compaction has removed.
+		if next, ok := p.feed.group.Cursor(subWatcherID); ok && p.feed.d.replica() != nil {
+			return max(rev, next-1)
+		}
 	}
-	rev, ok := p.feed.group.ProgressOf(subWatcherID)
-	if !ok {
-		return 0
+	if progress, ok := p.feed.group.ProgressOf(subWatcherID); ok {
+		return max(rev, progress)
 	}
 	return rev
 }
@@ -200,15 +210,37 @@ func (m *mergedWatcher) oldest() *subWatcher {
 	return first
 }
 
+// newest returns the revision of the newest buffered event, or 0.
+func (m *mergedWatcher) newest() (rev int64) {
+	for _, p := range m.subWatchers {
+		if n := len(p.buffered); n > 0 {
+			rev = max(rev, p.buffered[n-1].Kv.ModRevision)
+		}
+	}
+	return rev
+}
+
+// awaitPast delays the first batch until the shards have resolved the buffered events that precede the watcher, because
+// some clients read only one response. It ignores shards with key locks or without a leader, which may take long. It
+// returns true if the group will be woken.
+func (m *mergedWatcher) awaitPast() (waits bool) {
+	if m.after != 0 {
+		return false
+	}
+	past := min(m.created, m.newest())
+	for _, p := range m.subWatchers {
+		at, current := p.feed.group.ProgressOf(subWatcherID)
+		if current && at < past && hasLeader(p.feed.d) && !p.feed.group.Held() && !p.feed.await(past) {
+			waits = true
+		}
+	}
+	return waits
+}
+
 // await asks the shards with empty buffers to resolve the newest buffered revision. It returns true if the group will
 // be woken or nothing is buffered, and false if the caller should poll again at once.
 func (m *mergedWatcher) await() bool {
-	var newest int64
-	for _, p := range m.subWatchers {
-		if n := len(p.buffered); n > 0 {
-			newest = max(newest, p.buffered[n-1].Kv.ModRevision)
-		}
-	}
+	newest := m.newest()
 	if newest == 0 {
 		return true
 	}

@@ -1,0 +1,37 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+func TestPastEventsOfSeveralShardsShareABatch(t *testing.T) {
+	for name, hides := range map[string]func(node, shardID uint64) bool{"local": nil, "remote": hideAllOnFirst} {
+		t.Run(name, func(t *testing.T) {
+			untilShown(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, hides: hides}, func(c *cluster) {
+				p := c.node(1)
+				for _, end := range []string{"c", "e"} {
+					first := p.put(c.tb, "a/x", "v")
+					c.skipRevision()
+					p.put(c.tb, "b/x", "v")
+					g := p.router.NewWatchGroup()
+					g.Add(1, mvcc.WatchOptions{Key: []byte("a"), End: []byte(end), Start: first})
+					b, ok, err := g.Poll()
+					for ; !ok && err == nil; b, ok, err = g.Poll() {
+						select {
+						case <-g.Ready():
+						case <-time.After(time.Second):
+							c.tb.Fatal("no events")
+						}
+					}
+					if g.Close(); err != nil || len(b.Events) != 2 {
+						c.tb.Errorf("up to %s: %v, %v", end, b.Events, err)
+					}
+				}
+			})
+		})
+	}
+}
