@@ -102,7 +102,7 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 	}
 	raiseTo(&h.r.shown, q.GetShown())
 	var a *holder.Answer
-	if err = at.reach(ctx, q.GetApplied()); err == nil {
+	if err = at.reachFor(ctx, q); err == nil {
 		for again := true; again; again = errors.Is(err, mvcc.ErrReplaced) && ctx.Err() == nil {
 			a, err = at.answer(ctx, q)
 		}
@@ -111,6 +111,18 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 		err = mvcc.ErrReplaced // errMoved is local to this node; ErrReplaced makes the gateway retry at a later revision
 	}
 	return a, at.status(), err
+}
+
+// reachFor waits until the replica has applied a query's index. If the shard is down, a serializable read proceeds
+// without it, and so does a read of keys at a revision, which openAt checks.
+func (h servingReplica) reachFor(ctx context.Context, q *holder.Query) error {
+	serializable := q.GetRead() != nil && q.GetRead().GetFreshness() == holder.Read_FRESHNESS_SERIALIZABLE
+	atRevision := q.GetView() != nil && !q.GetView().GetLocked() && q.GetView().GetHash() == nil
+	if h.d.Applied() >= q.GetApplied() || !serializable && !atRevision {
+		return h.reach(ctx, q.GetApplied())
+	}
+	_, err := h.d.unlessDown(ctx, func(ctx context.Context) error { return h.reach(ctx, q.GetApplied()) })
+	return err
 }
 
 // reach waits until the replica has applied an index.

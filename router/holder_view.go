@@ -65,11 +65,15 @@ func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys
 	}
 	ctx, cancel := h.bounded(ctx)
 	defer cancel()
-	if h.d.Shape().Ordered {
-		if err := h.closeRevision(ctx, h.d, rev, nil); err != nil {
+	if ordered := h.d.Shape().Ordered; ordered && h.d.Resolved() < rev {
+		down, err := h.d.unlessDown(ctx, func(ctx context.Context) error { return h.closeRevision(ctx, h.d, rev, nil) })
+		if down {
+			err = raft.ErrNotLeader // another holder may have resolved rev
+		}
+		if err != nil {
 			return nil, err
 		}
-	} else if h.d.Rev() < rev {
+	} else if !ordered && h.d.Rev() < rev {
 		if err := h.confirm(ctx, h.d); err != nil {
 			return nil, err
 		}

@@ -186,7 +186,7 @@ const pinIdleTimeouts = 4
 // openPin pins the view on one holder until Close, so that neither a compaction nor a reshard ends it.
 func (v *remoteView) openPin(ctx context.Context) error {
 	s := v.s
-	err := s.retry(ctx, false, func(ctx context.Context, to holder.Target) error {
+	err := s.retry(ctx, true, func(ctx context.Context, to holder.Target) error {
 		a, err := s.queryNode(ctx, to.Node, &holder.View{Revision: v.rev, Compacted: v.compacted, Operation: &holder.View_OpenPin{OpenPin: true}})
 		v.pin, v.pinnedAt = a.GetSession(), to.Node
 		return err

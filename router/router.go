@@ -61,6 +61,8 @@ type Config struct {
 	// Shards are used if Replicas is nil: a fixed set of replicas by shard ID. The map must not
 	// be changed afterwards.
 	Shards map[uint64]*shard.Data
+	// IdleShards is a result of Router.IdleShards from before a restart, or nil. It is used only for shards without a quorum.
+	IdleShards map[uint64]contract.Idle
 	// WideWrites enables cross-shard transactions.
 	WideWrites bool
 	// Timeout bounds every call that waits for a leader or for the log.
@@ -120,6 +122,8 @@ type Router struct {
 	attempts attempts
 	// running owns the background goroutines.
 	running *lifetime
+	// idleBefore is Config.IdleShards.
+	idleBefore map[uint64]contract.Idle
 	// started is when the router was created.
 	started time.Time
 	// authEpoch is the highest auth epoch barrier seen at a holder or in an earlier routing, so it outlives replaced shards.
@@ -133,6 +137,7 @@ func New(c Config) *Router {
 	r := &Router{
 		system: cmp.Or(c.System, c.Map), order: c.Order, leaders: cmp.Or(c.PeerLeaders, adaptLeaders(c.Leaders)), self: c.Self, crossShardWrites: c.WideWrites,
 		userStore: adaptUserStore(cmp.Or(c.UserStore, c.Directory)), noUsers: auth.New(), replicas: c.Replicas, timeout: c.Timeout, compact: c.Compactor,
+		idleBefore: c.IdleShards,
 	}
 	r.holders, r.reports, r.election, r.suspect = cmp.Or(c.PeerHolders, adaptHolders(c.Holders)), cmp.Or(c.Reports, new(reports.Board)), c.Election, c.Suspect
 	if r.holding.r = r; r.suspect == nil {

@@ -44,7 +44,6 @@ type shardStatus interface {
 	// as of that revision. This does not hold for Rev, which also uses shard reports.
 	reached() int64
 	Resolved() int64
-	ResolvedOf(spans ...keys.Span) int64
 	Compacted() int64
 	// size returns the logical size in bytes of all retained versions, plus the leases. sizes returns the same as retained,
 	// and the size without history as current, so current <= retained.
@@ -82,8 +81,9 @@ type shardWriter interface {
 
 // shardReader reads a shard's keys.
 type shardReader interface {
-	// recovered waits until the shard's state is at least as new as any that this node served before it restarted.
-	recovered(ctx context.Context) error
+	// resolveFor returns a revision at which a serializable read can open spans. That is at least the allocated revision
+	// rev, unless the shard is down.
+	resolveFor(ctx context.Context, spans []keys.Span, rev int64) (int64, error)
 	// viewAt opens a view of spans at a closed revision, once no key lock hides a change up to it. With newest
 	// set, the view may be of a later revision. It returns errMoved if a compaction has passed rev.
 	viewAt(ctx context.Context, spans []keys.Span, rev int64, newest bool) (shardView, error)

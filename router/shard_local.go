@@ -35,6 +35,8 @@ type localShard struct {
 	caughtUp atomic.Bool
 	// seen is the highest log index that other nodes' replicas have shown to this node.
 	seen *atomic.Int64
+	// refreshing is set while a request of KeepResolved is in flight.
+	refreshing atomic.Bool
 	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
 	bypass atomic.Pointer[remoteShard]
 }
@@ -104,6 +106,7 @@ func (s *localShard) barriers() *barriers { return s.shared }
 // Resolve raises the resolved revision to one that the leader has closed for all keys.
 func (s *localShard) Resolve(rev int64) { s.Data.Resolve(rev) }
 
+// recovered waits until the state is at least as new as any that this node served before it restarted.
 func (s *localShard) recovered(ctx context.Context) error {
 	if err := s.awaitFloor(ctx); err != nil || s.Recovered() {
 		return err

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
@@ -174,9 +173,6 @@ func (s *remoteShard) reached() int64 {
 // Resolved returns a revision up to which no change will come, apart from those to locked keys.
 func (s *remoteShard) Resolved() int64 { return s.resolved.Load() }
 
-// ResolvedOf returns Resolved. It can ignore key locks, because the holder waits for them when it serves a read.
-func (s *remoteShard) ResolvedOf(...keys.Span) int64 { return s.Resolved() }
-
 // Resolve raises the resolved revision to one that the leader has closed for all keys.
 func (s *remoteShard) Resolve(rev int64) { raiseTo(&s.resolved, rev) }
 
@@ -257,11 +253,6 @@ func (s *remoteShard) AwaitLeader(ctx context.Context) error {
 func (s *remoteShard) AnswerTimeout() time.Duration { return s.locator.AnswerTimeout() }
 
 func (s *remoteShard) barriers() *barriers { return s.shared }
-
-// recovered waits for the status of any holder, which includes the shard's revision.
-func (s *remoteShard) recovered(ctx context.Context) error {
-	return s.retry(ctx, true, func(context.Context, holder.Target) error { return nil })
-}
 
 // Retain does nothing. A read that must outlast the shard pins its view.
 func (s *remoteShard) Retain() (release func()) { return func() {} }

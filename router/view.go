@@ -141,7 +141,7 @@ var errMoved = errors.New("the shards advanced past the read revision")
 
 func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness) (*view, error) {
 	if len(reads) == 1 && !reads[0].d.Shape().Ordered {
-		return r.openSolo(ctx, reads[0].d, f)
+		return r.openSolo(ctx, reads[0], f)
 	}
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
@@ -180,20 +180,25 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness
 
 // openSolo opens a shard that counts its own revisions. Even a serializable view needs a read barrier if the replica is
 // below the shown revision.
-func (r *routing) openSolo(ctx context.Context, d dataShard, f freshness) (*view, error) {
-	if f.serializable {
-		if err := d.recovered(ctx); err != nil {
-			return nil, err
+func (r *routing) openSolo(ctx context.Context, read reading, f freshness) (_ *view, err error) {
+	d, local := read.d, read.d.replica()
+	var rev int64
+	switch {
+	case !f.serializable:
+		err = r.confirm(ctx, d)
+		rev = d.reached()
+	case local == nil:
+		rev, err = d.remote().readable(ctx, read.spans)
+	default:
+		if err = local.recovered(ctx); err == nil && d.reached() < r.shown.Load() {
+			_, err = local.unlessDown(ctx, func(ctx context.Context) error { return r.confirm(ctx, d) })
 		}
 	}
-	if !f.serializable || d.reached() < r.shown.Load() {
-		if err := r.confirm(ctx, d); err != nil {
-			return nil, err
-		}
+	if err != nil {
+		return nil, err
 	}
-	local := d.replica()
 	if local == nil {
-		return r.open(ctx, []reading{{d: d}}, d.reached(), -1)
+		return r.open(ctx, []reading{{d: d}}, rev, -1)
 	}
 	l := r.viewOfNewest(local)
 	if d.Shape().Ordered {
@@ -207,50 +212,6 @@ func (r *routing) openSolo(ctx context.Context, d dataShard, f freshness) (*view
 func (r *routing) viewOfNewest(d *localShard) *view {
 	v := d.View()
 	return &view{rev: v.Rev(), compacted: v.Compacted(), views: []opened{{d, v}}, r: r}
-}
-
-// openResolved opens a serializable view at a revision that all its shards have resolved. It returns nil without an
-// error if no such revision is suitable, and the caller must then ask the oracle.
-func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
-	var floor int64
-	for _, read := range reads {
-		if err := read.d.recovered(ctx); err != nil {
-			return nil, err
-		}
-		if read.d.remote() != nil {
-			// Read no earlier than the cluster's compaction revision, which a holder may have applied since its last response.
-			floor = r.system.State().Order.Compacted
-		}
-	}
-	known := max(r.shown.Load(), floor)
-	if rev > known {
-		return nil, nil
-	}
-	resolved := int64(-1)
-	for _, read := range reads {
-		if at := read.d.ResolvedOf(read.spans...); resolved < 0 || at < resolved {
-			resolved = at
-		}
-	}
-	if resolved < known {
-		switch err := r.closeUnresolved(ctx, reads, known); {
-		case err == nil:
-			resolved = known
-		case !errors.Is(err, errNoLeader):
-			return nil, err
-		case rev > resolved:
-			return nil, raft.ErrTimeout
-		}
-	}
-	compacted := r.system.State().Order.Compacted
-	if rev > 0 && rev < compacted {
-		return nil, mvcc.ErrCompacted
-	}
-	l, err := r.open(ctx, reads, resolved, compacted)
-	if errors.Is(err, errMoved) {
-		return nil, nil // one shard has compacted beyond another's resolved revision
-	}
-	return l, err
 }
 
 // errNoLeader means that a shard has had no leader for a while, for example on a partitioned node. The caller falls
@@ -267,20 +228,6 @@ func (r *Router) awaitLed(ctx context.Context, reads []reading) error {
 		}
 	}
 	return nil
-}
-
-// closeUnresolved closes rev on the shards that have not resolved it. It returns errNoLeader if one of them has no leader.
-func (r *Router) closeUnresolved(ctx context.Context, reads []reading, rev int64) error {
-	var behind []reading
-	for _, read := range reads {
-		if read.d.Resolved() < rev {
-			behind = append(behind, read)
-		}
-	}
-	if err := r.awaitLed(ctx, behind); err != nil {
-		return err
-	}
-	return r.closeAll(ctx, behind, rev)
 }
 
 // closeAll closes rev for the keys of all reads, concurrently.

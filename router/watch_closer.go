@@ -48,6 +48,8 @@ type closeTarget struct {
 type closeBatch struct {
 	rev    int64
 	shards []*localShard
+	// finish takes each shard's outcome.
+	finish func(*localShard, error)
 }
 
 func newRevisionCloser(r *Router) *revisionCloser {
@@ -169,7 +171,7 @@ func (c *revisionCloser) due(ctx context.Context) (calls map[uint64]*closeBatch,
 			node := c.r.remoteLeaderNode(d)
 			a := calls[node]
 			if a == nil {
-				a = &closeBatch{}
+				a = &closeBatch{finish: c.finish}
 				calls[node] = a
 			}
 			a.rev = max(a.rev, w.rev)
@@ -201,12 +203,12 @@ func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 		index, ok := indexes[d.ShardID()]
 		if ok && d.Applied() >= index {
 			d.Resolve(a.rev)
-			c.finish(d, nil)
+			a.finish(d, nil)
 			continue
 		}
 		finish := func(ctx context.Context) {
 			if !ok {
-				c.finish(d, c.r.closeRevision(ctx, d, a.rev, nil))
+				a.finish(d, c.r.closeRevision(ctx, d, a.rev, nil))
 				return
 			}
 			ctx, cancel := c.r.bounded(ctx)
@@ -215,7 +217,7 @@ func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 			if err == nil {
 				d.Resolve(a.rev)
 			}
-			c.finish(d, err)
+			a.finish(d, err)
 		}
 		if c.r.running.run(finish) != nil {
 			return
@@ -238,12 +240,12 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 		if err == nil {
 			// Raise the resolved revision explicitly, because PromiseEach does not do so for a frozen shard.
 			d.Resolve(a.rev)
-			c.finish(d, nil)
+			a.finish(d, nil)
 			return
 		}
-		alone := func(ctx context.Context) { c.finish(d, c.r.closeRevision(ctx, d, a.rev, nil)) }
+		alone := func(ctx context.Context) { a.finish(d, c.r.closeRevision(ctx, d, a.rev, nil)) }
 		if errors.Is(err, raft.ErrStopped) || c.r.running.run(alone) != nil {
-			c.finish(d, err)
+			a.finish(d, err)
 		}
 	})
 }

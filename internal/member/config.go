@@ -35,6 +35,8 @@ type Config struct {
 	// their identities, timing and transport. RaftDir returns a host's directory.
 	Storage raft.HostConfig
 	RaftDir func(host string) string
+	// Resolved must be deleted together with the state store.
+	Resolved ResolvedFile
 	// CheckSpace returns an error if a reshard's copy of that size does not fit on the disk.
 	CheckSpace func(bytes uint64) error
 	// Space returns the level of the free disk space.

@@ -118,7 +118,10 @@ func (m *Member) StartRouter() {
 		PeerHolders: remote.Holders{Mesh: m.Network, Meters: func() bool { return m.Cluster.State().MetersResponses() }},
 		Reports:     &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
+		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
 	})
+	m.background.Go(func() { m.Router.KeepResolved(m.ctx) })
+	m.background.Go(func() { m.saveResolved(m.ctx) })
 	m.Placement.Connect(m.Router)
 	m.startTenants()
 }

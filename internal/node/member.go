@@ -45,6 +45,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		},
 		RaftDir: n.dir.Raft, Defragment: n.defragment, Space: n.space.Level, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
+		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
 		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,

@@ -577,6 +577,9 @@ func (d *Dir) Raft(name string) string { return d.fs.PathJoin(d.path, raftDir, n
 // State returns the directory of the state.
 func (d *Dir) State() string { return d.fs.PathJoin(d.path, stateDir, "db") }
 
+// Resolved returns the file with the resolved revisions of idle shards.
+func (d *Dir) Resolved() string { return d.fs.PathJoin(d.path, stateDir, "resolved") }
+
 // Temp returns the directory for files that are not kept over a restart.
 func (d *Dir) Temp() string { return d.fs.PathJoin(d.path, "tmp") }
 

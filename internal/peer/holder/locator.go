@@ -69,6 +69,8 @@ type Locator struct {
 	// until they are lost, so that Lost can cancel the calls that are still in flight to them.
 	standby  Target
 	standbys map[uint64]standby
+	// settled is when Await last returned a standby, or zero if there has been a target since.
+	settled time.Time
 	// found is closed, and replaced, when a target becomes usable.
 	found chan struct{}
 	// probing holds the nodes with a probe in flight. The last round began at probed.
@@ -84,6 +86,8 @@ type Locator struct {
 type standby struct {
 	Target
 	retire context.CancelFunc
+	// resolved is its last Status.Resolved.
+	resolved int64
 }
 
 // NewLocator returns a locator that knows no holder yet.
@@ -110,27 +114,30 @@ func (l *Locator) Target() (t Target, leader uint64, ok bool) {
 }
 
 // Await returns a holder that knows a leader. With leaderless set, it settles for any holder after an
-// election timeout. It gives up with the error of obsolete, which it calls before each round of probes.
+// election timeout, or at once if it did so within the last three. It gives up with the error of obsolete, which it
+// calls before each round of probes.
 func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() error) (Target, error) {
-	var began time.Time
+	began := time.Now()
 	for {
 		l.mu.Lock()
-		target, usable, standby, found := l.target, l.usableLocked(), l.standby, l.found
+		target, usable, found := l.target, l.usableLocked(), l.found
 		l.mu.Unlock()
-		switch {
-		case usable:
+		if usable {
 			return target, nil
-		case began.IsZero():
-			began = time.Now()
-		case leaderless && standby.Node != 0 && time.Since(began) >= l.c.Election:
-			return standby, nil
 		}
 		if err := obsolete(); err != nil {
 			return Target{}, err
 		}
 		l.mu.Lock()
-		wait := l.probeLocked()
+		wait, standby := l.probeLocked(), l.standby
+		settles := leaderless && standby.Node != 0 && (time.Since(began) >= l.c.Election || time.Since(l.settled) < 3*l.c.Election)
+		if settles {
+			l.settled = time.Now()
+		}
 		l.mu.Unlock()
+		if settles {
+			return standby, nil
+		}
 		select {
 		case <-found:
 		case <-time.After(wait):
@@ -175,7 +182,7 @@ func (l *Locator) Note(node uint64, s Status) {
 	if !s.Serves || s.Leader == 0 || s.Term < l.term {
 		l.dropLocked(node)
 		if s.Serves {
-			l.standByLocked(node)
+			l.standByLocked(node, s.Resolved)
 		}
 		return
 	}
@@ -189,7 +196,7 @@ func (l *Locator) Note(node uint64, s Status) {
 		l.target.Node = node
 		l.target.Over, l.retire = context.WithCancel(context.Background())
 	}
-	l.heard, l.slow = time.Now(), s.Slow
+	l.heard, l.slow, l.settled = time.Now(), s.Slow, time.Time{}
 	if !usable {
 		close(l.found)
 		l.found = make(chan struct{})
@@ -216,15 +223,18 @@ func (l *Locator) Fast() bool {
 	return l.usableLocked() && !l.slow
 }
 
-// standByLocked makes a node the standby.
-func (l *Locator) standByLocked(node uint64) {
+// standByLocked makes a node the standby, unless the present one has resolved more and so can serve more reads.
+func (l *Locator) standByLocked(node uint64, resolved int64) {
 	s, ok := l.standbys[node]
 	if !ok {
 		s.Node = node
 		s.Over, s.retire = context.WithCancel(context.Background())
-		l.standbys[node] = s
 	}
-	l.standby = s.Target
+	s.resolved = resolved
+	l.standbys[node] = s
+	if resolved >= l.standbys[l.standby.Node].resolved {
+		l.standby = s.Target
+	}
 }
 
 // Lost notes that a node is unreachable or unresponsive.
