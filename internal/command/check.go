@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 const checkHelp = `.
@@ -67,7 +70,7 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 	}
 	defer func() { _ = etcd.Close() }()
 	c.commandTimeout += surveyTime
-	return current(ctx, &c.connection, func(ctx context.Context) (result *latchkeyv1.ClusterCheck, err error) {
+	send := func(ctx context.Context) (result *latchkeyv1.ClusterCheck, err error) {
 		// During an upgrade only some nodes have the call. The client takes the endpoints in turn, once it has connected.
 		for range 2 * len(c.addresses()) {
 			result, err = latchkeyv1.NewChecksClient(etcd.ActiveConnection()).CheckCluster(ctx, &c.request, anySize)
@@ -77,7 +80,30 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 			timing.Sleep(ctx, connectPause)
 		}
 		return result, err
-	})
+	}
+	result, err := request(ctx, &c.connection, send)
+	if result.GetStale() && !c.anyHasLeader(ctx) {
+		return result, err // another survey would wait for the same silent nodes
+	}
+	return preferCurrent(ctx, &c.connection, send, result, err)
+}
+
+// anyHasLeader reports whether some endpoint responds promptly and knows a leader.
+func (c *checker) anyHasLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, diagnosisTime)
+	defer cancel()
+	var found atomic.Bool
+	var pings sync.WaitGroup
+	for _, address := range c.addresses() {
+		pings.Go(func() {
+			if !hedge.Transient(c.ping(ctx, address)) {
+				found.Store(true)
+				cancel()
+			}
+		})
+	}
+	pings.Wait()
+	return found.Load()
 }
 
 func (c *checker) show(out *printer, result *latchkeyv1.ClusterCheck) error {

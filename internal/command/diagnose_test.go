@@ -46,7 +46,7 @@ func TestChangeWithoutAQuorumIsExplained(t *testing.T) {
 
 func TestRemovalNamesTheQuorumBeforeTheFactor(t *testing.T) {
 	list := &memberList{Stale: true, ReplicationFactor: 3, Members: []*latchkeyv1.Member{{Id: 1}, {Id: 2}, {Id: 3}}}
-	if err := new(memberAdmin).removeAll(t.Context(), list, list.GetMembers()[:1]); !errors.Is(err, errNoQuorumToRemove) {
+	if err := new(memberAdmin).removeAll(t.Context(), list, list.GetMembers()[:1]); !errors.Is(err, errNoQuorum) {
 		t.Errorf("got %v", err)
 	}
 }

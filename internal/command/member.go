@@ -180,7 +180,10 @@ func (m *memberAdmin) removeNamed(ctx context.Context, list *memberList, names [
 
 func (m *memberAdmin) allow(ctx context.Context, list *memberList, names []string) error {
 	for _, name := range names {
-		if !list.GetStale() && !slices.Contains(list.GetExcluded(), name) {
+		if list.GetStale() {
+			return fmt.Errorf("allow %s: %w", name, errNoQuorum)
+		}
+		if !slices.Contains(list.GetExcluded(), name) {
 			say(m.out, "%s is not excluded", name)
 			continue
 		}
@@ -215,6 +218,9 @@ func (m *memberAdmin) scale(ctx context.Context, list *memberList, args []string
 		name := fmt.Sprint(args[0], "-", k)
 		if len(membersNamed(list, name)) > 0 {
 			continue // its removal excludes it
+		}
+		if list.GetStale() {
+			return fmt.Errorf("exclude %s: %w", name, errNoQuorum)
 		}
 		var err error
 		list, err = current(ctx, &m.connection, func(ctx context.Context) (*memberList, error) {

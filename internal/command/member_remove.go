@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	errNoQuorumToRemove = errors.New("the cluster has no quorum; see latchkey check")
-	errOthersUnhealthy  = errors.New("too few of the other members have caught up and been reachable for five election timeouts; see latchkey check")
+	errNoQuorum        = errors.New("the cluster has no quorum; see latchkey check")
+	errOthersUnhealthy = errors.New("too few of the other members have caught up and been reachable for five election timeouts; see latchkey check")
 )
 
 // removeAll removes members one at a time.
@@ -42,8 +42,8 @@ func (m *memberAdmin) removeAll(ctx context.Context, list *memberList, targets [
 	case len(targets) == 0:
 	case staying == 0:
 		return errors.New("no voting member would remain, so nothing was removed")
-	case staying < factor && list.GetStale():
-		return fmt.Errorf("nothing was removed: %w", errNoQuorumToRemove)
+	case list.GetStale():
+		return fmt.Errorf("nothing was removed: %w", errNoQuorum)
 	case staying < factor:
 		return fmt.Errorf("the replication factor is %d, and %d would remain, so nothing was removed; add a node or lower the factor first", factor, staying)
 	}
@@ -121,7 +121,7 @@ func (r *removal) attempt(ctx context.Context) error {
 	}
 	list, failed := r.list(ctx)
 	if failed == nil && list.GetStale() {
-		failed = errNoQuorumToRemove
+		failed = errNoQuorum
 	}
 	if failed == nil {
 		r.update(list)

@@ -9,7 +9,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
-	"time"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -156,18 +156,35 @@ func (sh *sharder) list(ctx context.Context) (*latchkeyv1.ListShardsResponse, er
 	})
 }
 
-// current sends a read, and prefers a node whose response is not stale. It looks for one for about two command timeouts.
-func current[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error)) (best T, err error) {
-	began := time.Now()
-	for i := range c.addresses() {
-		next, failed := request(ctx, c, send)
-		if failed == nil || err != nil || i == 0 {
-			best, err = next, failed
-		}
-		if !next.GetStale() && !wrongNode(failed) || i > 0 && err == nil && time.Since(began) > 2*c.commandTimeout {
-			break
-		}
+// current sends an idempotent request, and prefers a response that is not stale.
+func current[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error)) (T, error) {
+	first, err := request(ctx, c, send)
+	return preferCurrent(ctx, c, send, first, err)
+}
+
+// preferCurrent takes one node's result. If that node has no quorum, it asks the others, concurrently so that their waits do not add up.
+func preferCurrent[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error), best T, err error) (T, error) {
+	if !best.GetStale() && !wrongNode(err) {
+		return best, err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var mu sync.Mutex
+	var others sync.WaitGroup
+	for range len(c.addresses()) - 1 {
+		others.Go(func() {
+			next, failed := request(ctx, c, send)
+			mu.Lock()
+			defer mu.Unlock()
+			if wrongNode(err) || failed == nil && (err != nil || best.GetStale()) {
+				best, err = next, failed
+			}
+			if err == nil && !best.GetStale() {
+				cancel()
+			}
+		})
+	}
+	others.Wait()
 	return best, err
 }
 
@@ -216,10 +233,9 @@ func once[T any](ctx context.Context, sh *sharder, advice string, send func() (*
 	if err != nil {
 		return nil, err
 	}
-	began := time.Now()
 	for range sh.addresses() {
-		// Without a quorum, each node may take its whole request timeout to refuse.
-		if result, err = send(); !wrongNode(err) || list.GetStale() && time.Since(began) > sh.commandTimeout {
+		// After a stale list, no other node has a quorum either.
+		if result, err = send(); !wrongNode(err) || list.GetStale() && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			break
 		}
 	}

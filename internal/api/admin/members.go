@@ -16,13 +16,12 @@ type members struct {
 
 // ListMembers returns the members. Without a quorum it returns the node's own view, marked as stale.
 func (m *members) ListMembers(ctx context.Context, _ *latchkeyv1.ListMembersRequest) (*latchkeyv1.MemberList, error) {
-	if err := m.host.RequireRoot(ctx); err != nil {
-		return nil, err
-	}
-	current := m.s.catchUp(ctx)
-	list := m.list()
-	list.Stale = !current
-	return list, nil
+	return inspect(ctx, m.mounted, func(ctx context.Context) *latchkeyv1.MemberList {
+		current := m.s.catchUp(ctx)
+		list := m.list()
+		list.Stale = !current
+		return list
+	})
 }
 
 // AllowMember ends the exclusion of a name.

@@ -31,10 +31,7 @@ const (
 
 // GetPlacement returns the placement driver's view and plan.
 func (p *placement) GetPlacement(ctx context.Context, _ *latchkeyv1.GetPlacementRequest) (*latchkeyv1.PlacementStatus, error) {
-	if err := p.host.RequireRoot(ctx); err != nil {
-		return nil, err
-	}
-	return p.s.status(ctx), nil
+	return inspect(ctx, p.mounted, p.s.status)
 }
 
 func (s *Service) status(ctx context.Context) *latchkeyv1.PlacementStatus {
@@ -44,11 +41,13 @@ func (s *Service) status(ctx context.Context) *latchkeyv1.PlacementStatus {
 // change runs an audited change for root, with a state that is current.
 func (p mounted) change(ctx context.Context, action, target string, run func() error) error {
 	return p.host.Audit(ctx, action, target, func() error {
-		if err := p.host.RequireRoot(ctx); err != nil {
+		quorate, done := p.s.whileQuorate(ctx)
+		defer done()
+		if err := p.host.RequireRoot(quorate); err != nil {
 			return err
 		}
 		// A timeout here has a known outcome, unlike a later one.
-		if err := p.s.c.Cluster.Sync(ctx); errors.Is(err, raft.ErrTimeout) {
+		if err := p.s.c.Cluster.Sync(quorate); errors.Is(err, raft.ErrTimeout) {
 			return rpctypes.ErrGRPCNoLeader
 		}
 		// A node that had no leader may only now have learned that auth is enabled.

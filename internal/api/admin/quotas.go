@@ -17,15 +17,14 @@ type quotas struct {
 
 // ListQuotas returns the quotas. Without a quorum it returns the node's own view, marked as stale.
 func (q *quotas) ListQuotas(ctx context.Context, _ *latchkeyv1.ListQuotasRequest) (*latchkeyv1.QuotaList, error) {
-	if err := q.host.RequireRoot(ctx); err != nil {
-		return nil, err
-	}
-	if q.s.catchUp(ctx) {
-		return q.list(ctx), nil
-	}
-	list := quotaListOf(q.s.c.Tenants.Known()) // a measurement would only add another timeout
-	list.Stale = true
-	return list, nil
+	return inspect(ctx, q.mounted, func(ctx context.Context) *latchkeyv1.QuotaList {
+		if q.s.catchUp(ctx) {
+			return q.list(ctx)
+		}
+		list := quotaListOf(q.s.c.Tenants.Known()) // a measurement would only add another timeout
+		list.Stale = true
+		return list
+	})
 }
 
 // SetQuota creates or changes a quota.

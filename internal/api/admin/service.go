@@ -92,13 +92,12 @@ type progressStream = grpc.ServerStreamingServer[latchkeyv1.ReshardProgress]
 
 // ListShards returns the active shards. Without a quorum it returns the node's own view, marked as stale.
 func (p *placement) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequest) (*latchkeyv1.ListShardsResponse, error) {
-	if err := p.host.RequireRoot(ctx); err != nil {
-		return nil, err
-	}
-	current := p.s.catchUp(ctx)
-	list := p.s.list()
-	list.Stale = !current
-	return list, nil
+	return inspect(ctx, p.mounted, func(ctx context.Context) *latchkeyv1.ListShardsResponse {
+		current := p.s.catchUp(ctx)
+		list := p.s.list()
+		list.Stale = !current
+		return list
+	})
 }
 
 // Split adds split points.

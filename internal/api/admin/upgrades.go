@@ -31,10 +31,7 @@ type upgrades struct {
 
 // GetUpgrade returns the versions. Without a quorum it returns the node's own view, marked as stale.
 func (u *upgrades) GetUpgrade(ctx context.Context, _ *latchkeyv1.GetUpgradeRequest) (*latchkeyv1.UpgradeStatus, error) {
-	if err := u.host.RequireRoot(ctx); err != nil {
-		return nil, err
-	}
-	return u.askAll(ctx, 0), nil
+	return inspect(ctx, u.mounted, func(ctx context.Context) *latchkeyv1.UpgradeStatus { return u.askAll(ctx, 0) })
 }
 
 // FinalizeUpgrade has every member announce its version, after checking that they all can.
