@@ -1,6 +1,7 @@
 package router
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +24,7 @@ func TestPromisesPastADeadShard(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dead.Close()
-		s.revisionCloser.want(s.newLocalShard(dead), 100)
+		s.revisionCloser.want(s.newLocalShard(dead, new(atomic.Int64)), 100)
 		time.Sleep(time.Second)
 		g := s.NewWatchGroup()
 		defer g.Close()
@@ -61,7 +62,7 @@ func TestLocalClosingIgnoresReplacedReplicas(t *testing.T) {
 		if publish(new(mvcc.Store)); passes(d) {
 			t.Fatal("the revision of a replica outside the layout counted")
 		}
-		if publish(d.Store); passes(s.newLocalShard(d.Data)) {
+		if publish(d.Store); passes(s.newLocalShard(d.Data, new(atomic.Int64))) {
 			t.Fatal("a replica outside the layout used its revisions")
 		}
 		if s.replicas.(*fixedShards).layout.Store(nil); passes(d) {
