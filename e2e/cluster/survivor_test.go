@@ -36,6 +36,7 @@ func TestSurvivorIsPromptAndRecent(t *testing.T) {
 	<-time.After(3 * time.Second) // the bound on a result's age
 	c.must(c.Nodes[1].Freeze())
 	c.must(c.Nodes[2].Freeze())
+	<-time.After(200 * time.Millisecond) // a process does not stop at once
 	read := func(when string) {
 		if resp, err := c.clients[0].Get(c.bound(), "p/", clientv3.WithPrefix(), clientv3.WithSerializable()); err != nil || resp.Count != 20 {
 			t.Errorf("%s: %v, %v", when, resp, err)
