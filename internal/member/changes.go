@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
@@ -177,6 +178,7 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 			since, ok := s.member.Network.ReachedFor(id)
 			return id == s.MemberID() || ok && (!long || since >= SilentElections*s.member.c.Election)
 		},
+		short: func(id uint64) bool { return s.member.Board.Condition(id).Space != diskspace.Enough },
 		caughtUp: func(id uint64) bool {
 			if state.Placement.Factor != 0 {
 				return s.caughtUp(ctx, id, []control.Group{s.Replica()}) // the data shards have their own majorities
@@ -186,10 +188,13 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 	}
 }
 
-// shared returns this node's replicas of the shards that another node is to have, too.
+// shared returns this node's replicas of the shards that another node is to have, too. It omits withdrawn ones, which may be stale.
 func (s Service) shared(id uint64) []control.Group {
-	state := s.State()
+	state, layout := s.State(), s.member.Replicas.Layout()
 	return slices.DeleteFunc(s.member.groups(), func(g control.Group) bool {
+		if layout != nil && layout.Withdrawn[g.ShardID()] {
+			return true
+		}
 		replica := state.ReplicaOf(g.ShardID(), id)
 		return state.Partial() && g.ShardID() != shardmap.SystemShard && (replica == 0 || state.Leaves(g.ShardID(), replica))
 	})

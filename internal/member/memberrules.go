@@ -20,6 +20,8 @@ type memberRules struct {
 	reached func(id uint64, long bool) bool
 	// caughtUp reports whether a node has applied about as much as this one.
 	caughtUp func(id uint64) bool
+	// short reports whether a node is short of disk space.
+	short func(id uint64) bool
 }
 
 // voting returns the members that vote in the system shard, or will.
@@ -85,6 +87,8 @@ func (r *memberRules) mayGo(gone system.NodeRecord) error {
 		return nil
 	}
 	long := r.strict && r.reached(gone.ID, false)
+	// Without a factor, nothing replaces the member's replicas, so a majority with disk space must remain.
+	needsSpace := long && r.state.Placement.Factor == 0 && !r.short(gone.ID)
 	all, started, live := 0, 0, 0
 	for _, m := range r.voting() {
 		if m.ID == gone.ID {
@@ -94,7 +98,7 @@ func (r *memberRules) mayGo(gone system.NodeRecord) error {
 		if m.Started() {
 			started++
 		}
-		if !m.Leaving && r.reached(m.ID, long) && r.caughtUp(m.ID) {
+		if !m.Leaving && r.reached(m.ID, long) && (!needsSpace || !r.short(m.ID)) && r.caughtUp(m.ID) {
 			live++
 		}
 	}

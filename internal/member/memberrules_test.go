@@ -23,7 +23,7 @@ func TestMemberRules(t *testing.T) {
 			state.Nodes[n.ID] = n
 		}
 		return change(&memberRules{
-			state: state, strict: strict,
+			state: state, strict: strict, short: func(uint64) bool { return false },
 			reached: func(id uint64, long bool) bool {
 				what := members[id-1]
 				return what != 'd' && what != 'u' && (!long || what != 'n')
@@ -105,7 +105,7 @@ func TestRemovalCountsEachShardsQuorum(t *testing.T) {
 			state.Nodes[id], state.System.Replicas[id] = system.NodeRecord{ID: id, Name: "name"}, id
 		}
 		up := func(id uint64) bool { return !slices.Contains(tc.down, id) }
-		r := &memberRules{state: state, strict: true, reached: func(id uint64, _ bool) bool { return up(id) }, caughtUp: up}
+		r := &memberRules{state: state, strict: true, reached: func(id uint64, _ bool) bool { return up(id) }, caughtUp: up, short: func(uint64) bool { return false }}
 		if err := r.mayGo(state.Nodes[tc.gone]); !errors.Is(err, tc.want) {
 			t.Errorf("node %d goes while %v are down: %v, want %v", tc.gone, tc.down, err, tc.want)
 		}

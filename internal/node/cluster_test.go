@@ -40,6 +40,8 @@ type machine struct {
 	node  *Node
 	// dir, unless empty, is a data directory on the real disk, which replaces state and raft.
 	dir string
+	// volume, unless nil, wraps state.
+	volume *volumeFS
 	// ownPorts makes the node open the client and metrics ports that its flags name.
 	ownPorts bool
 	// redirect is Options.RedirectPeers.
@@ -120,6 +122,9 @@ func (m *machine) launchOn(address string, stop <-chan struct{}, flags ...string
 	o := Options{
 		Config: cfg, StateFS: m.state, RaftFS: m.raft, Listeners: []net.Listener{l}, Stop: stop, RedirectPeers: m.redirect,
 		Log: slog.New(slog.NewTextHandler(&m.log, &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", m.name)),
+	}
+	if m.volume != nil {
+		o.StateFS = m.volume
 	}
 	if m.ownPorts {
 		l.Close()

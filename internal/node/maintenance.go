@@ -2,12 +2,15 @@ package node
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.
@@ -32,10 +35,16 @@ func (m maintenance) ReadOwn(ctx context.Context) error {
 	return m.storage.ReadOwn(ctx)
 }
 
+// errWithdrawn fails the readiness check, so that Kubernetes evicts no other node while this one cannot complete a quorum.
+var errWithdrawn = errors.New("replicas are paused or catching up because the disk was full")
+
 // AwaitCaughtUp waits for this node's replicas that have a leader, including those that the router does not use yet.
 func (m maintenance) AwaitCaughtUp(ctx context.Context) error {
 	if err := m.node.member.CheckJoined(); err != nil {
 		return err
+	}
+	if len(m.node.replicas.Layout().Withdrawn) > 0 {
+		return errWithdrawn
 	}
 	if err := m.node.replicas.AwaitServing(ctx); err != nil {
 		return err
@@ -73,12 +82,23 @@ func (m maintenance) OwnKey() []byte {
 func (m maintenance) Status() contract.NodeStatus {
 	var status contract.NodeStatus
 	status.DBSize, status.DBSizeInUse = m.node.router.Sizes()
-	for _, d := range m.node.replicas.Serving() {
+	for _, r := range ownReplicas(m.node.replicas) {
 		// The applied index first, which the committed one is then not below.
-		status.RaftAppliedIndex += d.Replica().Applied()
-		status.RaftIndex += d.Replica().Committed()
+		status.RaftAppliedIndex += r.Applied()
+		status.RaftIndex += r.Committed()
 	}
 	return status
+}
+
+// ownReplicas returns the data replicas that serve, or would but for a full disk.
+func ownReplicas(local control.Replicas) (own []*raft.Replica) {
+	layout := local.Layout()
+	for id, d := range local.Running() {
+		if layout.Shards[id] != nil || layout.Withdrawn[id] {
+			own = append(own, d.Replica())
+		}
+	}
+	return own
 }
 
 // MoveLeader has a node lead the system shard, and the data shards that this one leads.

@@ -192,8 +192,8 @@ func (m *metrics) follow(cluster *system.Cluster, local control.Replicas) error 
 	groups := func(value func(*raft.Replica) float64) func() float64 {
 		return func() float64 {
 			sum := value(cluster.Replica())
-			for _, d := range local.Serving() {
-				sum += value(d.Replica())
+			for _, r := range ownReplicas(local) {
+				sum += value(r)
 			}
 			return sum
 		}

@@ -43,7 +43,7 @@ type verifier struct {
 	self uint64
 	// nodes returns the members that have a replica of a shard.
 	nodes func(shardID uint64) []uint64
-	// full, if not nil, reports whether a node may have paused its replicas, which would never reach the revision to hash.
+	// full reports whether a node may have paused its replicas, which would never reach the revision to hash.
 	full func(node uint64) bool
 	// shards returns the local replicas of the shards that serve.
 	shards func() map[uint64]*shard.Data
@@ -152,7 +152,7 @@ func (v *verifier) check(ctx context.Context, id uint64) (all bool) {
 		return false
 	}
 	v.accuse(ctx, id, at, sums)
-	return len(sums) >= len(v.nodes(id))
+	return len(sums) >= len(v.hashing(id))
 }
 
 // compare hashes a shard at one revision as each node holds it. Nodes that do not answer
@@ -196,13 +196,18 @@ func (v *verifier) compareBy(ctx context.Context, kind hashKind, shardID uint64)
 	return sums, at, nil
 }
 
+// hashing returns the nodes that can hash a shard.
+func (v *verifier) hashing(shardID uint64) []uint64 {
+	return slices.DeleteFunc(slices.Clone(v.nodes(shardID)), func(node uint64) bool { return node != v.self && v.full(node) })
+}
+
 // others has the other nodes hash a shard, side by side, and returns what they answered.
 func (v *verifier) others(ctx context.Context, kind hashKind, shardID uint64, at shard.Fingerprint) map[uint64]shard.Fingerprint {
 	answers := make(map[uint64]shard.Fingerprint)
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, node := range v.nodes(shardID) {
-		if node == v.self || v.full != nil && v.full(node) {
+	for _, node := range v.hashing(shardID) {
+		if node == v.self {
 			continue
 		}
 		wg.Go(func() {
@@ -279,6 +284,10 @@ func corruptName(member uint64) string {
 // a node starts under an alarm if a majority outvotes it.
 func (v *verifier) atStart(ctx context.Context, repairs bool) error {
 	for _, id := range slices.Sorted(maps.Keys(v.shards())) {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			v.log.Warn("the corruption check ran out of time, and skips the remaining shards", slog.Uint64("next_shard", id))
+			return nil
+		}
 		sums, at, err := v.compareAll(ctx, id)
 		if err != nil {
 			return fmt.Errorf("compare shard %d with other nodes: %w", id, err)
@@ -305,7 +314,7 @@ func (v *verifier) compareAll(ctx context.Context, id uint64) (sums map[uint64]u
 		if len(more) > len(sums) || sums == nil {
 			sums, at, err = more, moreAt, moreErr
 		}
-		if len(sums) >= len(v.nodes(id)) || v.shards()[id] == nil {
+		if len(sums) >= len(v.hashing(id)) || v.shards()[id] == nil {
 			return sums, at, nil
 		}
 		if !timing.Sleep(ctx, verifyAgain) {

@@ -94,6 +94,7 @@ func TestPlans(t *testing.T) {
 		{"an election is no lost quorum", cluster(3, a), func(c *Cluster) { c.down(1, false); c.Shards[0].Leader = 0 }, nil},
 		{"the dead replica goes before the draining one", cluster(5, a), func(c *Cluster) { c.drain(1); c.down(3, true) }, []string{"move 2 3>4: n3 is dead$"}},
 		{"a repair avoids a node that is down", cluster(5, a), func(c *Cluster) { c.drain(1); c.down(4, false) }, []string{"move 2 1>5: n1 is draining$"}},
+		{"a repair avoids a node that is short of space", cluster(5, a), func(c *Cluster) { c.drain(1); c.Nodes[3].Short = true }, []string{"move 2 1>5"}},
 		{"a repair keeps the zones", cluster(5, a), func(c *Cluster) { c.zones("abcac"); c.down(3, true) }, []string{"move 2 3>5"}},
 		{"a leaving learner", cluster(4, a), func(c *Cluster) {
 			c.Shards[0].Learners, c.Nodes[3].Leaving, c.Nodes[3].Eligible = []uint64{4}, true, false

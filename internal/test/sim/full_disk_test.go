@@ -173,9 +173,6 @@ func TestNodeStartsWithAFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := c.node(3)
-		if err := errors.Join(p.local.AwaitServing(c.ctx), p.router.AwaitCaughtUp(c.ctx)); err != nil {
-			t.Fatal(err)
-		}
 		for range 60 {
 			p.put(t, "a", "")
 		}
@@ -253,4 +250,22 @@ func TestRandomFullDisks(t *testing.T) {
 				6, unlessShort(4*time.Second, 2*time.Second))
 		}
 	}
+}
+
+// The replica returns to the layout on an old report, without a write that its node has acknowledged.
+func TestReadAfterAFullDiskDoesNotGoBack(t *testing.T) {
+	withDisks(t, options{}, func(c *cluster) {
+		c.fill(diskspace.Full, 3)
+		p := c.node(3)
+		p.read(c.tb, "a", "")
+		c.eventually("a report", func() bool { return time.Since(p.member.Board.Heard(1)) < 10*time.Millisecond })
+		p.put(c.tb, "a", "new")
+		c.net.sever(around(3)...)
+		if c.fill(diskspace.Enough, 3); len(p.shards()) == 0 {
+			c.tb.Fatal("the replica has not returned")
+		}
+		if resp, err := p.router.Range(c.ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true}); err == nil && resp.Count == 0 {
+			c.tb.Error("the key is missing")
+		}
+	})
 }

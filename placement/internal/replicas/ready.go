@@ -73,7 +73,7 @@ func (s *Set) AwaitServing(ctx context.Context) error {
 		state, _ := s.c.State()
 		all := true
 		for id := range state.Shards {
-			if !state.Active(id) || s.Layout().Withdrawn[id] || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
+			if !state.Active(id) || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
 				continue
 			}
 			if d := s.Get(id); d == nil || hasLeader(d.Replica()) {
