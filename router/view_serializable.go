@@ -17,9 +17,6 @@ import (
 
 // See docs/design/revisions.md#serializable-reads.
 
-// downElections is how many election timeouts a replica must have known no leader before its shard counts as down.
-const downElections = 2
-
 // openResolved opens a serializable view at a revision that all its shards have resolved. It returns nil without an
 // error if no such revision is suitable, and the caller must then ask the oracle.
 func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
@@ -79,13 +76,10 @@ func (r *routing) resolveAll(ctx context.Context, reads []reading, rev int64) (i
 	return slices.Min(resolved), err
 }
 
-// unlessDown runs wait, and abandons it if the shard is down. Only the lack of a leader counts, never the time that
-// wait takes, so a slow shard is not down.
+// unlessDown runs wait, and abandons it if the shard is down: the replica has known no leader for a third of the request
+// timeout. The time that wait takes does not count, so a slow shard is not down.
 func (s *localShard) unlessDown(ctx context.Context, wait func(context.Context) error) (down bool, err error) {
-	limit := downElections * s.r.election
-	if limit == 0 {
-		limit = s.r.timeout / 3
-	}
+	limit := s.r.timeout / 3
 	passed := false
 	err = whileLed(ctx, s, func(dataShard) bool { return s.LeaderlessFor() < limit }, func(ctx context.Context) error {
 		err := wait(ctx)

@@ -18,7 +18,7 @@ import (
 // The bounds of docs/guarantees.md, at the default election timeout.
 const (
 	serializableAge  = 3 * time.Second
-	serializableWait = 4*time.Second + 300*time.Millisecond
+	serializableWait = 4*time.Second + 500*time.Millisecond
 )
 
 func serializableRange(key, end string) *pb.RangeRequest {
