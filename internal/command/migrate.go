@@ -30,7 +30,7 @@ it. Start the new cluster only then. See docs/migration.md.`,
 			}
 			defer func() { _ = etcd.Close() }()
 			return explainFailure(cmd.Context(), migrate.Run(cmd.Context(), migrate.Config{
-				Client: etcd, Timeout: c.commandTimeout, ToEtcd: to == "etcd", Path: args[0],
+				Client: etcd, Timeout: c.commandTimeout, ToEtcd: to == "etcd", Path: args[0], Stopped: migrate.Refuses,
 				Say: func(text string) { _, _ = fmt.Fprintln(s.Err, escape(text)) },
 			}))
 		},

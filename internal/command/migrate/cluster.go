@@ -77,19 +77,20 @@ func (m *migration) disconnect() {
 	}
 }
 
-// stopped reports whether every member refuses connections. A timeout may be a partition, so it does not count.
-func (m *migration) stopped(ctx context.Context) bool {
-	dialer := net.Dialer{Timeout: m.Timeout}
-	for _, member := range m.members {
-		conn, err := dialer.DialContext(ctx, "tcp", member.address)
-		if err == nil {
-			_ = conn.Close() // it was not used
-		}
-		if !errors.Is(err, syscall.ECONNREFUSED) {
-			return false
-		}
+// Refuses reports whether an address refuses connections. A timeout may be a partition, so it does not count.
+func Refuses(ctx context.Context, address string) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err == nil {
+		_ = conn.Close() // it was not used
 	}
-	return true
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// stopped reports whether every member has stopped.
+func (m *migration) stopped(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
+	defer cancel()
+	return !slices.ContainsFunc(m.members, func(member member) bool { return !m.Stopped(ctx, member.address) })
 }
 
 func (m *migration) alarm(ctx context.Context, conn *grpc.ClientConn, action pb.AlarmRequest_AlarmAction) ([]*pb.AlarmMember, error) {

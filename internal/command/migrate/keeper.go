@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -28,18 +27,22 @@ type renewal struct {
 type keeper struct {
 	client *clientv3.Client
 
-	// mu is held for a whole round of renewals.
-	mu     sync.Mutex
+	// busy is a lock that is held for a whole round of renewals. Waiting for a mutex would stop the simulator's clock.
+	busy   chan struct{}
 	leases map[int64]renewal
 	// stream outlasts the rounds, because a client with a password logs in for each new one.
 	stream pb.Lease_LeaseKeepAliveClient
 	cancel context.CancelFunc
 }
 
+func newKeeper(client *clientv3.Client) *keeper {
+	return &keeper{client: client, busy: make(chan struct{}, 1)}
+}
+
 // adopt replaces the set of leases.
 func (k *keeper) adopt(list []clientv3.LeaseStatus) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	k.busy <- struct{}{}
+	defer func() { <-k.busy }()
 	leases := make(map[int64]renewal, len(list))
 	for _, l := range list {
 		leases[int64(l.ID)] = k.leases[int64(l.ID)]
@@ -57,8 +60,8 @@ func (k *keeper) close() {
 
 // renew renews the leases that have used a tenth of their TTL. The next round retries after a failure.
 func (k *keeper) renew(ctx context.Context) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	k.busy <- struct{}{}
+	defer func() { <-k.busy }()
 	var due []int64
 	for id, last := range k.leases {
 		if time.Since(last.sent) > last.ttl/10 {
@@ -80,7 +83,8 @@ func (k *keeper) exchange(ctx context.Context, ids []int64) (answered int, err e
 		streamCtx, k.cancel = context.WithCancel(ctx)
 	}
 	defer time.AfterFunc(stall, k.cancel).Stop()
-	defer context.AfterFunc(ctx, k.cancel)()
+	stop := context.AfterFunc(ctx, k.cancel)
+	defer stop()
 	if k.stream == nil {
 		if k.stream, err = pb.NewLeaseClient(k.client.ActiveConnection()).LeaseKeepAlive(streamCtx); err != nil {
 			return 0, err
@@ -121,8 +125,8 @@ func (k *keeper) dropExpired(ctx context.Context, ids []int64) {
 
 // outlived checks that none of the leases can have expired before a time.
 func (k *keeper) outlived(leases map[int64]bool, stopped time.Time) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	k.busy <- struct{}{}
+	defer func() { <-k.busy }()
 	for id := range leases {
 		if last := k.leases[id]; stopped.Sub(last.sent) >= last.ttl {
 			return fmt.Errorf("lease %x may have expired before the last member stopped, so its lock may have a new holder; kill all members at once next time", id)

@@ -30,6 +30,8 @@ type Config struct {
 	ToEtcd bool
 	// Path is the snapshot to create.
 	Path string
+	// Stopped reports whether the member at a host and port has certainly stopped.
+	Stopped func(ctx context.Context, address string) bool
 	// Say tells the operator about the old cluster's state and the next step.
 	Say func(string)
 }
@@ -38,7 +40,7 @@ type migration struct {
 	Config
 
 	members []member
-	keeper  keeper
+	keeper  *keeper
 	// saved is the state that the snapshot holds.
 	saved state
 	// attached has the leases of the snapshot's keys, if the old cluster can expire them.
@@ -50,7 +52,7 @@ func Run(ctx context.Context, c Config) error {
 	if _, err := os.Lstat(c.Path); err == nil {
 		return fmt.Errorf("%s exists; delete it and all directories that were restored from it", c.Path)
 	}
-	m := &migration{Config: c, keeper: keeper{client: c.Client}}
+	m := &migration{Config: c, keeper: newKeeper(c.Client)}
 	defer m.disconnect()
 	if err := m.connect(ctx); err != nil {
 		return err
@@ -131,12 +133,13 @@ func (m *migration) freezeAndSave(ctx context.Context) error {
 func (m *migration) guard(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	defer repeat(ctx, func(ctx context.Context) {
+	stop := repeat(ctx, func(ctx context.Context) {
 		// Requests fail in many ways while the members stop.
 		if err := m.verify(ctx); errors.Is(err, errChanged) || errors.Is(err, errThawed) || errors.Is(err, errCorrupt) || denied(err) {
 			fail(err)
 		}
-	})()
+	})
+	defer stop()
 	for !m.stopped(ctx) {
 		if !timing.Sleep(ctx, interval) {
 			break

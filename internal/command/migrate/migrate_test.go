@@ -29,8 +29,8 @@ type fixture struct {
 
 func newFixture(t *testing.T, s *latchkeytest.Server) *fixture {
 	t.Helper()
-	c := Config{Client: s.Client, Timeout: time.Minute, ToEtcd: true, Path: filepath.Join(t.TempDir(), "db"), Say: func(string) {}}
-	return &fixture{s, t, &migration{Config: c, keeper: keeper{client: s.Client}}}
+	c := Config{Client: s.Client, Timeout: time.Minute, ToEtcd: true, Path: filepath.Join(t.TempDir(), "db"), Stopped: Refuses, Say: func(string) {}}
+	return &fixture{s, t, &migration{Config: c, keeper: newKeeper(s.Client)}}
 }
 
 func (f *fixture) must(_ any, err error) {

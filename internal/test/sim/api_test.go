@@ -22,8 +22,8 @@ type backend struct{ *router.Router }
 func (backend) Status() api.NodeStatus                   { return api.NodeStatus{} }
 func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
 
-// serveAPI serves the process's gRPC API in memory, and returns one connection to it.
-func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
+// listenAPI serves the process's gRPC API in memory.
+func (p *process) listenAPI() (l *bufconn.Listener, stop func()) {
 	c, b := p.node.c, p.router.Backend()
 	tokens, _, err := auth.NewTokens("simple", time.Minute)
 	if err != nil {
@@ -38,15 +38,21 @@ func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
 	if err != nil {
 		c.tb.Fatal(err)
 	}
-	l := bufconn.Listen(1 << 20)
+	l = bufconn.Listen(1 << 20)
 	c.wg.Go(func() { _ = server.Serve(l, api.AllTraffic) })
-	conn, err = grpc.NewClient("passthrough:///sim", grpc.WithTransportCredentials(insecure.NewCredentials()),
+	return l, func() { server.Stop(c.ctx) }
+}
+
+// serveAPI is listenAPI with one connection.
+func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
+	l, stopServer := p.listenAPI()
+	conn, err := grpc.NewClient("passthrough:///sim", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 	if err != nil {
-		c.tb.Fatal(err)
+		p.node.c.tb.Fatal(err)
 	}
 	return conn, func() {
 		_ = conn.Close()
-		server.Stop(c.ctx)
+		stopServer()
 	}
 }
