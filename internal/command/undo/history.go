@@ -15,11 +15,19 @@ import (
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
+// maxDoublings bounds the silence of a replay to 64 timeouts.
+const maxDoublings = 6
+
+// errSlowReplay restarts a replay, which may then be silent for longer.
+var errSlowReplay = fmt.Errorf("%w: the replay is slow", hedge.ErrRetry)
+
 // history replays deletions. It reuses its stream, because a client with a password logs in for each new one.
 type history struct {
 	store  *Store
 	stream pb.Watch_WatchClient
 	cancel context.CancelFunc
+	// doublings is how often the silence that ends a replay has been doubled.
+	doublings int
 }
 
 func (h *history) close() {
@@ -35,22 +43,24 @@ func (h *history) deletions(ctx context.Context, r *pb.WatchCreateRequest, until
 		return 0, nil
 	}
 	reused := h.stream != nil
+	streamCtx, limit := ctx, h.store.timeout<<h.doublings
 	if !reused {
-		ctx, h.cancel = context.WithCancel(ctx)
+		streamCtx, h.cancel = context.WithCancel(ctx)
 	}
-	silence := time.AfterFunc(h.store.timeout, h.cancel)
+	silence := time.AfterFunc(limit, h.cancel)
 	if !reused {
-		h.stream, err = h.store.watches.Watch(ctx, anySize)
+		h.stream, err = h.store.watches.Watch(streamCtx, anySize)
 	}
 	if err == nil {
 		r.Filters, r.Fragment = []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}, true
 		compacted, err = h.replay(ctx, r, until, func(e *mvccpb.Event) {
-			silence.Reset(h.store.timeout)
+			silence.Reset(limit)
 			visit(e)
 		})
 	}
 	if !silence.Stop() {
-		err = context.DeadlineExceeded
+		h.close()
+		return 0, h.explainSilence(ctx, r, limit)
 	}
 	if err != nil || compacted != 0 {
 		h.close()
@@ -59,6 +69,18 @@ func (h *history) deletions(ctx context.Context, r *pb.WatchCreateRequest, until
 		err = fmt.Errorf("%w: %w", hedge.ErrRetry, err)
 	}
 	return compacted, err
+}
+
+// explainSilence tells a failed cluster from a slow replay: the server sends nothing while it skips other events.
+func (h *history) explainSilence(ctx context.Context, r *pb.WatchCreateRequest, silence time.Duration) error {
+	if _, err := h.store.get(ctx, &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd, CountOnly: true}, anySize); err != nil {
+		return err
+	}
+	if h.doublings == maxDoublings {
+		return fmt.Errorf("the cluster serves reads, but the replay of its history sent nothing for %v; raise --command-timeout", silence)
+	}
+	h.doublings++
+	return errSlowReplay
 }
 
 func (h *history) replay(ctx context.Context, r *pb.WatchCreateRequest, until int64, visit func(*mvccpb.Event)) (compacted int64, err error) {

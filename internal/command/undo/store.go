@@ -50,12 +50,12 @@ func NewStore(conn grpc.ClientConnInterface, timeout time.Duration) *Store {
 	return &Store{kv: pb.NewKVClient(conn), watches: pb.NewWatchClient(conn), nodes: pb.NewMaintenanceClient(conn), timeout: timeout}
 }
 
-// retry repeats an attempt after transient errors. It outwaits a quota's write rate however long that takes.
+// retry repeats an attempt after transient errors. It outwaits a quota's write rate and a slow replay.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
 	var backoff hedge.Backoff
 	for began := time.Now(); ; {
 		err := attempt()
-		if hedge.Overloaded(err) {
+		if hedge.Overloaded(err) || errors.Is(err, errSlowReplay) {
 			began = time.Now()
 		}
 		if !hedge.Transient(err) || time.Since(began) >= patience*s.timeout {
