@@ -2,11 +2,15 @@ package command
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/command/migrate"
 )
+
+// migrateSettle is the server's default request timeout.
+const migrateSettle = 7 * time.Second
 
 func migrateCommand(s Streams) *cobra.Command {
 	var (
@@ -30,7 +34,7 @@ it. Start the new cluster only then. See docs/migration.md.`,
 			}
 			defer func() { _ = etcd.Close() }()
 			return explainFailure(cmd.Context(), migrate.Run(cmd.Context(), migrate.Config{
-				Client: etcd, Timeout: c.commandTimeout, ToEtcd: to == "etcd", Path: args[0], Stopped: migrate.Refuses,
+				Client: etcd, Timeout: c.commandTimeout, Settle: migrateSettle, ToEtcd: to == "etcd", Path: args[0], Stopped: migrate.Refuses,
 				Say: func(text string) { _, _ = fmt.Fprintln(s.Err, escape(text)) },
 			}))
 		},

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -146,12 +147,22 @@ func (m *migration) read(ctx context.Context, conn *grpc.ClientConn) (state, err
 	if err != nil && status.Code(err) != codes.Unimplemented { // etcd has the call since 3.5
 		return state{}, err
 	}
+	if err != nil && !m.warned {
+		m.warned = true
+		m.Say("warning: etcd 3.4 does not report auth changes; do not change users or roles, or enable or disable auth, until the new cluster runs")
+	}
 	all, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, CountOnly: true})
 	return state{revision: all.GetHeader().GetRevision(), keys: all.GetCount(), authRevision: auth.GetAuthRevision()}, err
 }
 
 // verify checks that the cluster is still frozen in the saved state.
-func (m *migration) verify(ctx context.Context) error {
+func (m *migration) verify(ctx context.Context) (err error) {
+	began := time.Now()
+	defer func() {
+		if err == nil {
+			m.verified = began
+		}
+	}()
 	conn := m.Client.ActiveConnection()
 	if frozen, err := m.frozen(ctx, conn); err != nil {
 		return err

@@ -24,8 +24,10 @@ const (
 type Config struct {
 	// Client has one endpoint for each member of the old cluster.
 	Client *clientv3.Client
-	// Timeout bounds each request, and each pause in the snapshot's transfer.
+	// Timeout bounds each request, each pause in the snapshot's transfer, and the time between the last check and the stop.
 	Timeout time.Duration
+	// Settle is how long after the freeze Latchkey may commit a write that it admitted before. The snapshot appears no earlier.
+	Settle time.Duration
 	// ToEtcd is set if the old cluster is Latchkey.
 	ToEtcd bool
 	// Path is the snapshot to create.
@@ -43,6 +45,10 @@ type migration struct {
 	keeper  *keeper
 	// saved is the state that the snapshot holds.
 	saved state
+	// verified is when the last successful verify began.
+	verified time.Time
+	// warned is set after the warning that auth changes go unnoticed.
+	warned bool
 	// attached has the leases of the snapshot's keys, if the old cluster can expire them.
 	attached map[int64]bool
 }
@@ -61,7 +67,13 @@ func Run(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	// Renewals start first, because a frozen etcd never answers one for an expired lease.
+	// A trial snapshot finds bad input while clients can still write.
+	if !wasFrozen {
+		if err := m.fetch(ctx, func(string, int64) error { return nil }); err != nil {
+			return err
+		}
+	}
+	// Renewals start before the freeze, because a frozen etcd never answers one for an expired lease.
 	defer m.keeper.close()
 	if err := m.adoptLeases(ctx); err != nil {
 		return err
@@ -76,8 +88,7 @@ func Run(ctx context.Context, c Config) error {
 		return err
 	}
 	m.Say(fmt.Sprintf("frozen at revision %d with %d keys; restore %s on the new nodes, and then kill all old members", m.saved.revision, m.saved.keys, m.Path))
-	err = m.guard(ctx)
-	stopped := time.Now()
+	stopped, err := m.guard(ctx)
 	if stop(); err == nil {
 		err = m.keeper.outlived(m.attached, stopped)
 	}
@@ -121,16 +132,20 @@ func (m *migration) freezeAndSave(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	settled := time.Now()
+	if m.ToEtcd { // etcd orders the alarm and the writes in one log
+		settled = settled.Add(m.Settle)
+	}
 	for range saves {
-		if err = m.save(ctx); !errors.Is(err, errChanged) {
+		if err = m.save(ctx, settled); !errors.Is(err, errChanged) {
 			break
 		}
 	}
 	return err
 }
 
-// guard waits until all members have stopped. It fails if the snapshot becomes outdated.
-func (m *migration) guard(ctx context.Context) error {
+// guard waits until all members have stopped, and returns when it saw that. It fails if the snapshot may be outdated.
+func (m *migration) guard(ctx context.Context) (stopped time.Time, err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	stop := repeat(ctx, func(ctx context.Context) {
@@ -139,11 +154,21 @@ func (m *migration) guard(ctx context.Context) error {
 			fail(err)
 		}
 	})
-	defer stop()
 	for !m.stopped(ctx) {
 		if !timing.Sleep(ctx, interval) {
 			break
 		}
 	}
-	return context.Cause(ctx)
+	stopped = time.Now()
+	stop()
+	if gap := elapsed(m.verified, stopped); gap > m.Timeout {
+		fail(fmt.Errorf("the snapshot may be outdated: its last successful check began %v before all members had stopped, which exceeds --command-timeout; "+
+			"check this host's network, and kill all members at once next time", gap.Round(time.Millisecond)))
+	}
+	return stopped, context.Cause(ctx)
+}
+
+// elapsed also uses the wall clock, because the monotonic clock stops while the host is suspended.
+func elapsed(from, to time.Time) time.Duration {
+	return max(to.Sub(from), to.Round(0).Sub(from))
 }

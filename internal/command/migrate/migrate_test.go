@@ -15,6 +15,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/latchkeytest"
 	"github.com/latchkey-db/latchkey/lock/queue"
@@ -64,6 +67,58 @@ func (f *fixture) run(ctx context.Context, saved func()) error {
 func (f *fixture) isFrozen() bool {
 	_, err := f.Client.Put(f.t.Context(), "probe", "")
 	return errors.Is(err, rpctypes.ErrCorrupt)
+}
+
+// intercept gives the command its own client, whose unary requests fail if before does.
+func (f *fixture) intercept(before func(request any) error) {
+	hook := func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if err := before(req); err != nil {
+			return err
+		}
+		return invoke(ctx, method, req, resp, conn, opts...)
+	}
+	client, err := clientv3.New(clientv3.Config{Endpoints: f.Client.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(hook)}})
+	f.must(client, err)
+	f.t.Cleanup(func() { _ = client.Close() })
+	f.m.Client = client
+}
+
+func freezes(request any) bool {
+	r, ok := request.(*pb.AlarmRequest)
+	return ok && r.Action == pb.AlarmRequest_ACTIVATE
+}
+
+func TestLockAcquiredJustBeforeTheFreezeThaws(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.intercept(func(request any) error {
+		if freezes(request) {
+			f.hold(queue.Mark+"{}", 600)
+		}
+		return nil
+	})
+	if err := f.run(t.Context(), f.Stop); err == nil || !strings.Contains(err.Error(), "lock API") || f.isFrozen() {
+		t.Errorf("got %v, or the cluster is frozen", err)
+	}
+}
+
+func TestWarnsOnceWithoutAuthStatus(t *testing.T) {
+	t.Parallel()
+	for want, code := range []codes.Code{codes.OK, codes.Unimplemented} {
+		f := newFixture(t, latchkeytest.Start(t))
+		f.intercept(func(request any) error {
+			if _, ok := request.(*pb.AuthStatusRequest); ok {
+				return status.Error(code, "")
+			}
+			return nil
+		})
+		warnings := 0
+		f.m.Say = func(text string) { warnings += strings.Count(text, "users or roles") }
+		f.m.Stopped = func(context.Context, string) bool { return true }
+		if f.must(nil, Run(t.Context(), f.m.Config)); warnings != want {
+			t.Errorf("%d warnings if AuthStatus returns %v", warnings, code)
+		}
+	}
 }
 
 func TestNoLeaseExpiresDuringTheFreeze(t *testing.T) {
@@ -134,6 +189,12 @@ func TestRefusalLeavesTheClusterAsItWas(t *testing.T) {
 			f := newFixture(t, latchkeytest.Start(t, "--initial-cluster-token=0123456789abcdef0123456789abcdef"))
 			prepare(f)
 			was := f.isFrozen()
+			f.intercept(func(request any) error {
+				if freezes(request) {
+					t.Error("the command froze the cluster")
+				}
+				return nil
+			})
 			if err := f.run(t.Context(), f.Stop); err == nil || !strings.Contains(err.Error(), text) || f.isFrozen() != was {
 				t.Errorf("got %v, or the alarms changed", err)
 			}

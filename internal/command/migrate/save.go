@@ -16,19 +16,34 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 var errDirection = errors.New("--to names the kind of cluster that runs at --endpoints; give the old cluster's endpoints and the new cluster's kind")
 
-// save creates the snapshot. The file appears only after it has been verified.
-func (m *migration) save(ctx context.Context) (err error) {
+// save creates the snapshot. The file appears only after it has been verified, at settled or later.
+func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	if m.saved, err = m.read(ctx, m.members[0].conn); err != nil {
 		return err
 	}
 	if err := m.adoptLeases(ctx); err != nil {
 		return err
 	}
+	return m.fetch(ctx, func(path string, keys int64) error {
+		if keys != m.saved.keys {
+			return errChanged
+		}
+		timing.Sleep(ctx, time.Until(settled))
+		if err := m.verify(ctx); err != nil {
+			return err
+		}
+		return os.Rename(path, m.Path)
+	})
+}
+
+// fetch downloads, converts and validates a snapshot. Its file is deleted after use returns.
+func (m *migration) fetch(ctx context.Context, use func(path string, keys int64) error) error {
 	dir, err := os.MkdirTemp(filepath.Dir(m.Path), filepath.Base(m.Path)+".part-")
 	if err != nil {
 		return err
@@ -58,13 +73,10 @@ func (m *migration) save(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(snapshot.Close(), m.verify(ctx)); err != nil {
+	if err := snapshot.Close(); err != nil {
 		return err
 	}
-	if int64(snapshot.Summary().Keys) != m.saved.keys {
-		return errChanged
-	}
-	return os.Rename(result, m.Path)
+	return use(result, int64(snapshot.Summary().Keys))
 }
 
 // download uses the member that save has read from, because etcd's snapshot is not linearizable.

@@ -23,7 +23,7 @@ func (backend) Status() api.NodeStatus                   { return api.NodeStatus
 func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
 
 // listenAPI serves the process's gRPC API in memory.
-func (p *process) listenAPI() (l *bufconn.Listener, stop func()) {
+func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) {
 	c, b := p.node.c, p.router.Backend()
 	tokens, _, err := auth.NewTokens("simple", time.Minute)
 	if err != nil {
@@ -40,7 +40,7 @@ func (p *process) listenAPI() (l *bufconn.Listener, stop func()) {
 	}
 	l = bufconn.Listen(1 << 20)
 	c.wg.Go(func() { _ = server.Serve(l, api.AllTraffic) })
-	return l, func() { server.Stop(c.ctx) }
+	return l, server.Stop
 }
 
 // serveAPI is listenAPI with one connection.
@@ -53,6 +53,6 @@ func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
 	}
 	return conn, func() {
 		_ = conn.Close()
-		stopServer()
+		stopServer(p.node.c.ctx)
 	}
 }
