@@ -61,7 +61,7 @@ func (c *checker) check() {
 	}
 	for _, o := range c.h.ops {
 		// Where nobody leads for a while a serializable read is of what the node holds.
-		unled := o.serializable() && o.ended.Sub(o.beganAt) >= callTimeout/3
+		unled := o.serializable() && o.outage+o.ended.Sub(o.beganAt) >= callTimeout/3
 		if o.outcome == answered && o.header() < o.shown && !unled {
 			c.fault("header %d; this node had shown %d: %v", o.header(), o.shown, o)
 		}

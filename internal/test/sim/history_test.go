@@ -35,6 +35,8 @@ type op struct {
 	// begin and end are places in the order of all beginnings and ends.
 	begin, end     int64
 	beganAt, ended time.Time
+	// outage is, for a serializable read, the longest time that any data replica had been without a leader at beganAt.
+	outage time.Duration
 	// shown is what clients of the node had seen before.
 	shown   int64
 	req     proto.Message
@@ -112,6 +114,13 @@ type history struct {
 // do makes one call on a node and records it.
 func (h *history) do(ctx context.Context, p *process, req proto.Message) *op {
 	o := &op{p: p, req: req, shown: p.shown.Load(), begin: h.clock.Add(1), beganAt: time.Now()}
+	if o.serializable() {
+		for _, holder := range p.node.c.alive() {
+			for _, d := range holder.shards() {
+				o.outage = max(o.outage, d.Replica().LeaderlessFor())
+			}
+		}
+	}
 	o.err = errCut
 	if p.enter() {
 		o.resp, o.err = send(ctx, p, proto.Clone(req))
