@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 	"github.com/latchkey-db/latchkey/internal/contract"
@@ -104,6 +105,8 @@ type Config struct {
 	QuotaBytes int64
 	// Tenants enforces the tenant quotas. It may be nil.
 	Tenants *tenant.Enforcer
+	// Usage counts the writes by prefix and user. It may be nil.
+	Usage *usage.Recorder
 
 	// ElectionTimeout is Raft's election timeout. It determines the minimum lease TTL, and how long streams that require a
 	// leader stay open without one.

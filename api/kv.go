@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -18,6 +19,7 @@ type kvService struct {
 	rules   *rules
 	admit   *admission
 	gate    *gate
+	usage   *usage.Recorder
 }
 
 var _ pb.KVServer = (*kvService)(nil)

@@ -115,13 +115,14 @@ func (s *kvService) admitWrite(ctx context.Context, mode contract.Mode, w *clien
 	return err
 }
 
-// complete ends an attempt at a write: it releases the quota reservations and fills in the response header.
+// complete ends an attempt at a write: it releases the quota reservations, records the usage and fills in the response header.
 func (s *kvService) complete(id auth.Identity, mode contract.Mode, w *clientWrite) {
 	if outdated(id, w.Err) {
 		// The auth state has changed. Decline a grouped write; a single one keeps its error and is authorized again.
 		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err)
 	}
 	w.permit.done(w.Write, outdated(id, w.Err) || declined(w.Err) != "")
+	attribution{s.usage, id.User}.write(w.Write)
 	switch r := w.Result.(type) {
 	case *pb.PutResponse:
 		r.Header = s.headers.fill(r.Header)

@@ -294,6 +294,19 @@ paths:
           description: All quotas.
           content: {application/json: {schema: {$ref: '#/components/schemas/Quotas'}}}
         default: {$ref: '#/components/responses/Failed'}
+  /api/v1/usage:
+    post:
+      operationId: getUsage
+      summary: Rank prefixes by stored bytes, and prefixes and users by recent writes.
+      description: Changes nothing. The scan may take up to four minutes.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/GetUsage'}}}
+      responses:
+        '200':
+          description: The rankings of the whole cluster.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Usage'}}}
+        default: {$ref: '#/components/responses/Failed'}
 components:
   securitySchemes:
     token: {type: apiKey, in: header, name: Authorization}
@@ -589,6 +602,41 @@ components:
       properties:
         prefix: {type: string}
         prefix_base64: {type: string}
+    GetUsage:
+      type: object
+      additionalProperties: false
+      properties:
+        prefix: {type: string}
+        prefix_base64: {type: string}
+        window_seconds: {type: integer, format: int64, description: 'How far back writes count: 3600 by default, at most 86400.'}
+        limit: {type: integer, format: int64, description: 'Rows per ranking: 10 by default, at most 100.'}
+        by_count: {type: boolean, description: Rank by count instead of bytes.}
+        writes_only: {type: boolean, description: Skip the scan.}
+    Usage:
+      type: object
+      properties:
+        live: {$ref: '#/components/schemas/UsageRanking'}
+        history: {$ref: '#/components/schemas/UsageRanking'}
+        writes: {$ref: '#/components/schemas/UsageRanking'}
+        users: {$ref: '#/components/schemas/UsageRanking'}
+        window_seconds: {type: integer, format: int64, description: The longest period that a node's writes cover.}
+        warnings: {type: array, items: {type: string}, description: What is missing or may be out of date.}
+    UsageRanking:
+      type: object
+      description: count and bytes include unlisted names.
+      properties:
+        rows: {type: array, items: {$ref: '#/components/schemas/UsageRow'}}
+        count: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        estimated: {type: boolean, description: The figures are lower bounds.}
+    UsageRow:
+      type: object
+      description: name is omitted if it is not valid UTF-8.
+      properties:
+        name: {type: string}
+        name_base64: {type: string}
+        count: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
     Budgets:
       type: object
       properties:

@@ -64,11 +64,11 @@ func (a shardAdmin) await(text, path string) {
 	}))
 }
 
-// command returns a subcommand of latchkey shard, unless the first argument is placement or quota.
+// command returns a subcommand of latchkey shard, unless the first argument names another command.
 func (a shardAdmin) command(args ...string) *exec.Cmd {
 	a.t.Helper()
 	bin, err := harness.Server()
-	if args[0] != "placement" && args[0] != "quota" && args[0] != "lock" {
+	if args[0] != "placement" && args[0] != "quota" && args[0] != "lock" && args[0] != "usage" {
 		args = append([]string{"shard"}, args...)
 	}
 	cmd := exec.CommandContext(a.Bound(), harness.Must(a.t, bin, err), args...)

@@ -59,7 +59,7 @@ func newRoot(s Streams) *cobra.Command {
 	root.SetOut(s.Out)
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
-	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), checkCommand(s),
+	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), usageCommand(s), checkCommand(s),
 		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), kubernetesCommand(s), watchdogCommand(s))
 	root.InitDefaultCompletionCmd()
 	requireSubcommand(subcommand(root, "completion"))

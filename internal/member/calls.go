@@ -31,6 +31,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 		s.Placement = m.Placing.Serve
 	}
 	s.Quotas, s.Version, s.RollbackChecked = m.Tenants.Serve, m.serveVersion, m.c.RollbackChecked
+	s.Usage = m.Usage.Serve
 	m.handle(s)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -46,6 +47,7 @@ type Member struct {
 	// Router and Tenants are set by StartRouter.
 	Router  *router.Router
 	Tenants *tenant.Enforcer
+	Usage   *usage.Service
 	// Board holds the reports of all nodes.
 	Board reports.Board
 

@@ -124,6 +124,7 @@ func (m *Member) StartRouter() {
 	m.background.Go(func() { m.saveResolved(m.ctx) })
 	m.Placement.Connect(m.Router)
 	m.startTenants()
+	m.startUsage()
 }
 
 // Run starts the background work, and waits until the member may serve clients or ctx ends.

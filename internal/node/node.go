@@ -261,6 +261,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	n.admin = admin.Start(admin.Config{
 		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Check: n.member.Placement.Check, SetExcluded: n.member.Service(true).SetExcluded,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
+		Usage: n.member.Usage,
 	})
 	if err := n.metrics.registry.Register(n.admin); err != nil {
 		return fmt.Errorf("register shard metrics: %w", err)
@@ -274,7 +275,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
-		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
+		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, Usage: n.member.Usage.Writes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded, OutOfSpace: n.router.LeaseOutOfSpace,

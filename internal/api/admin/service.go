@@ -1,5 +1,5 @@
-// Package admin is the administrative API: the gRPC services Placement, Quotas, Members, Checks and Upgrades of
-// latchkey.v1. The first two also have an HTTP form under /api/v1. A node mounts it on package api.
+// Package admin is the administrative API: the gRPC services Placement, Quotas, Usage, Members, Checks and Upgrades of
+// latchkey.v1. The first three also have an HTTP form under /api/v1. A node mounts it on package api.
 package admin
 
 import (
@@ -13,6 +13,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -30,6 +31,7 @@ type Config struct {
 	Board    *reports.Board
 	Reporter *reports.Reporter
 	Tenants  *tenant.Enforcer
+	Usage    *usage.Service
 	Budgets  *budget.Set
 	// AskVersion is member.Member.AskVersion.
 	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
@@ -73,6 +75,7 @@ func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
 	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
 	latchkeyv1.RegisterUpgradesServer(g, &upgrades{mounted: mounted{s, host}})
 	latchkeyv1.RegisterChecksServer(g, &checks{mounted: mounted{s, host}})
+	latchkeyv1.RegisterUsageServer(g, &usageServer{mounted: mounted{s, host}})
 	latchkeyv1.RegisterQuotasServer(g, &quotas{mounted: mounted{s, host}})
 }
 

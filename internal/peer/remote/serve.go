@@ -49,6 +49,8 @@ type Server struct {
 	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
 	// RollbackChecked, if not nil, is rollback.Guard.Checked.
 	RollbackChecked func() bool
+	// Usage, if not nil, is usage.Service.Serve.
+	Usage func(ctx context.Context, request []byte) ([]byte, error)
 	// Attest, if not nil, is keyring.Ring.Attest.
 	Attest func(nonce []byte) []byte
 	// Probe, if not nil, returns an encoded health.Probe of this node.
@@ -95,6 +97,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.rollbackChecked
 	case request[0] == methodAttest:
 		serve = s.attest
+	case request[0] == methodUsage:
+		serve = s.usage
 	case request[0] == methodProbe:
 		serve = s.probe
 	case request[0] == methodQuotas:

@@ -56,11 +56,11 @@ func (c *checking) checkAlerts() {
 func (c *checking) checkStorage(name string, r vitals.Report) {
 	if size, quota := r.Sum(vitals.Size).Value, r.Sum(vitals.Quota).Value; quota > 0 && size > quotaShare*quota {
 		c.problems.add(fmt.Sprintf("%s uses %.0f%% of its quota", name, 100*size/quota),
-			"compact the history, delete keys or raise --quota-backend-bytes before writes stop", name)
+			"find the cause with latchkey usage; compact the history, delete keys or raise --quota-backend-bytes before writes stop", name)
 	}
 	if size, quota := r.Sum(vitals.ProjectedSize).Value, r.Sum(vitals.Quota).Value; quota > 0 && size > quota {
 		c.warnings.add(fmt.Sprintf("at the recent write rate, the retention of %s needs %.0f%% of its quota", name, 100*size/quota),
-			"pass --compact-near-quota, shorten --auto-compaction-retention or raise --quota-backend-bytes before writes stop", name)
+			"find the writer with latchkey usage; pass --compact-near-quota, shorten --auto-compaction-retention or raise --quota-backend-bytes before writes stop", name)
 	}
 	if age := r.Sum(vitals.OldestTransaction).Value; age > stuckTransaction.Seconds() {
 		c.problems.add(fmt.Sprintf("a cross-shard transaction has blocked keys on %s for %v", name, seconds(age)), "make sure that every shard has a leader", name)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
@@ -196,7 +198,11 @@ func (c *checking) checkStop(g *group, stop []uint64) {
 func (c *checking) checkSettings() {
 	for _, a := range c.State.Alarms {
 		name := nameOf(c.State, a.Member)
-		c.problems.add(fmt.Sprintf("%s has raised the %v alarm", name, a.Type), "fix the cause (see Disks in docs/troubleshooting.md), then run etcdctl alarm disarm", name)
+		remedy := "fix the cause (see Disks in docs/troubleshooting.md), then run etcdctl alarm disarm"
+		if a.Type == pb.AlarmType_NOSPACE {
+			remedy = "find the largest prefixes with latchkey usage, " + remedy
+		}
+		c.problems.add(fmt.Sprintf("%s has raised the %v alarm", name, a.Type), remedy, name)
 	}
 	if c.State.Placement.Paused {
 		c.warnings.add("placement is paused, so lost replicas are not replaced", "run latchkey placement resume")

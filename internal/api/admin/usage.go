@@ -1,0 +1,123 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"net/http"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/api/mount"
+)
+
+const (
+	defaultUsageRows, maxUsageRows = 10, 100
+	maxUsagePrefix                 = 1024
+)
+
+// usageServer implements latchkey.v1.Usage.
+type usageServer struct {
+	latchkeyv1.UnsafeUsageServer
+	mounted
+}
+
+// GetUsage ranks prefixes and users.
+func (u *usageServer) GetUsage(ctx context.Context, r *latchkeyv1.GetUsageRequest) (*latchkeyv1.UsageReport, error) {
+	if err := u.requireRoot(ctx); err != nil {
+		return nil, err
+	}
+	switch {
+	case len(r.GetPrefix()) > maxUsagePrefix:
+		return nil, invalid("the prefix must have at most %d bytes", maxUsagePrefix)
+	case r.GetLimit() < 0 || r.GetLimit() > maxUsageRows:
+		return nil, invalid("the limit must be from 1 to %d", maxUsageRows)
+	case r.GetWindowSeconds() < 0 || r.GetWindowSeconds() > int64(usage.MaxWindow.Seconds()):
+		return nil, invalid("the window must be from 1 second to %.0f hours", usage.MaxWindow.Hours())
+	}
+	quorate, done := u.s.whileQuorate(ctx)
+	current := r.GetWritesOnly() || u.s.catchUp(quorate) // only a scan needs the shard map
+	done()
+	report, err := u.s.c.Usage.Report(ctx, usage.Query{
+		Prefix: r.GetPrefix(), Window: cmp.Or(time.Duration(r.GetWindowSeconds())*time.Second, time.Hour),
+		Limit: cmp.Or(int(r.GetLimit()), defaultUsageRows), ByCount: r.GetByCount(), WritesOnly: r.GetWritesOnly(),
+	})
+	if err != nil {
+		return nil, u.status(err)
+	}
+	if !current {
+		report.Warnings = append(report.Warnings, "the node could not reach a quorum, so the figures may be out of date")
+	}
+	return report, nil
+}
+
+// Usage is the JSON form of a usage report, shared by the HTTP API and the command line.
+type Usage struct {
+	Live          rankingJSON `json:"live"`
+	History       rankingJSON `json:"history"`
+	Writes        rankingJSON `json:"writes"`
+	Users         rankingJSON `json:"users"`
+	WindowSeconds int64       `json:"window_seconds"`
+	Warnings      []string    `json:"warnings"`
+}
+
+type rankingJSON struct {
+	Rows      []usageRowJSON `json:"rows"`
+	Count     int64          `json:"count"`
+	Bytes     int64          `json:"bytes"`
+	Estimated bool           `json:"estimated"`
+}
+
+type usageRowJSON struct {
+	Name       *string `json:"name,omitempty"`
+	NameBase64 string  `json:"name_base64"`
+	Count      int64   `json:"count"`
+	Bytes      int64   `json:"bytes"`
+}
+
+type getUsageJSON struct {
+	Prefix        string `json:"prefix"`
+	PrefixBase64  string `json:"prefix_base64"`
+	WindowSeconds int64  `json:"window_seconds"`
+	Limit         int64  `json:"limit"`
+	ByCount       bool   `json:"by_count"`
+	WritesOnly    bool   `json:"writes_only"`
+}
+
+// UsageOf returns the JSON form of a report.
+func UsageOf(r *latchkeyv1.UsageReport) Usage {
+	return Usage{
+		Live: rankingOf(r.GetLive()), History: rankingOf(r.GetHistory()), Writes: rankingOf(r.GetWrites()), Users: rankingOf(r.GetUsers()),
+		WindowSeconds: r.GetWindowSeconds(), Warnings: append([]string{}, r.GetWarnings()...),
+	}
+}
+
+func rankingOf(r *latchkeyv1.UsageRanking) rankingJSON {
+	ranking := rankingJSON{Rows: []usageRowJSON{}, Count: r.GetCount(), Bytes: r.GetBytes(), Estimated: r.GetEstimated()}
+	for _, row := range r.GetRows() {
+		ranking.Rows = append(ranking.Rows, usageRowJSON{
+			Name: readable(row.GetName()), NameBase64: base64.StdEncoding.EncodeToString(row.GetName()), Count: row.GetCount(), Bytes: row.GetBytes(),
+		})
+	}
+	return ranking
+}
+
+func usageRoute(calls latchkeyv1.UsageClient) mount.Route {
+	serve := func(ctx context.Context, decode func(any) error) (any, error) {
+		var r getUsageJSON
+		var prefix []byte
+		err := decode(&r)
+		if err == nil && r.Prefix+r.PrefixBase64 != "" {
+			prefix, err = decodeKey("prefix", r.Prefix, r.PrefixBase64)
+		}
+		if err != nil {
+			return nil, err
+		}
+		report, err := calls.GetUsage(ctx, &latchkeyv1.GetUsageRequest{
+			Prefix: prefix, WindowSeconds: r.WindowSeconds, Limit: r.Limit, ByCount: r.ByCount, WritesOnly: r.WritesOnly,
+		})
+		return UsageOf(report), err
+	}
+	return mount.Route{Method: http.MethodPost, Path: "usage", Request: getUsageJSON{}, Response: Usage{}, Serve: serve}
+}

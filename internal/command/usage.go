@@ -1,0 +1,120 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/api/admin"
+)
+
+const usageHelp = `.
+
+The keys under PREFIX are grouped up to their next "/" or ":". Pass a listed prefix
+to look inside it. The scan is paced and may take up to four minutes, regardless
+of --command-timeout. Warnings on standard error name missing nodes and shards.`
+
+// usageRanker runs latchkey usage.
+type usageRanker struct {
+	sharder
+
+	query latchkeyv1.GetUsageRequest
+	since time.Duration
+}
+
+func usageCommand(s Streams) *cobra.Command {
+	u := &usageRanker{sharder: sharder{notes: s.Err}}
+	u.keepAlive = watchKeepAlive // detects a node that dies during the scan
+	cmd := &cobra.Command{
+		Use: "usage [PREFIX]", Short: "Rank prefixes by stored bytes, and prefixes and users by recent writes",
+		Args: cobra.MatchAll(arguments(0, 1), u.parseKeys), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error { return u.run(cmd.Context(), s) },
+	}
+	cmd.Long = cmd.Short + usageHelp
+	u.register(cmd, s.Environ)
+	flags := cmd.Flags()
+	flags.BoolVar(&u.json, "json", false, "print the HTTP API's JSON")
+	flags.BoolVar(&u.hex, "hex", false, "read and print prefixes in hexadecimal")
+	flags.DurationVar(&u.since, "since", time.Hour, "how far back writes count, up to 24h")
+	flags.Int64Var(&u.query.Limit, "limit", 10, "rows per ranking, up to 100")
+	flags.BoolVar(&u.query.ByCount, "by-count", false, "rank by the number of keys, versions and writes instead of bytes")
+	flags.BoolVar(&u.query.WritesOnly, "writes-only", false, "skip the scan of the store")
+	return cmd
+}
+
+func (u *usageRanker) run(ctx context.Context, s Streams) error {
+	if u.query.WindowSeconds = int64(math.Ceil(u.since.Seconds())); len(u.keys) > 0 {
+		u.query.Prefix = u.keys[0]
+	}
+	etcd, err := u.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+	report, err := u.fetch(ctx, latchkeyv1.NewUsageClient(etcd.ActiveConnection()))
+	if err != nil {
+		return explainShardError(err)
+	}
+	if u.out = newPrinter(s.Out, u.json); u.json {
+		u.out.encode(admin.UsageOf(report))
+		return u.out.flush()
+	}
+	if !u.query.WritesOnly {
+		u.ranking("Live data", "PREFIX", "KEYS", report.GetLive())
+		u.ranking("History", "PREFIX", "VERSIONS", report.GetHistory())
+	}
+	title := fmt.Sprint("Writes in the last ", time.Duration(report.GetWindowSeconds())*time.Second)
+	u.ranking(title, "PREFIX", "WRITES", report.GetWrites())
+	u.ranking(title+", by user", "USER", "WRITES", report.GetUsers())
+	err = u.out.flush()
+	for _, warning := range report.GetWarnings() {
+		u.note("warning: " + escape(warning))
+	}
+	return err
+}
+
+// fetch first asks only for the writes, so that an unreachable cluster fails promptly. It never hedges the scan.
+func (u *usageRanker) fetch(ctx context.Context, calls latchkeyv1.UsageClient) (*latchkeyv1.UsageReport, error) {
+	quick := proto.CloneOf(&u.query)
+	quick.WritesOnly = true
+	u.commandTimeout += usage.NodeTimeout // the server waits this long for a frozen member
+	report, err := request(ctx, &u.connection, func(ctx context.Context) (*latchkeyv1.UsageReport, error) {
+		return calls.GetUsage(ctx, quick)
+	})
+	if err != nil || u.query.WritesOnly {
+		return report, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, usage.Timeout+u.commandTimeout)
+	defer cancel()
+	return calls.GetUsage(ctx, &u.query, grpc.WaitForReady(false))
+}
+
+func (u *usageRanker) ranking(title, subject, unit string, r *latchkeyv1.UsageRanking) {
+	if r.GetEstimated() {
+		title += " (lower bounds: too many names to track)"
+	}
+	u.out.row(title)
+	u.out.columns(subject, "BYTES", unit)
+	size, count := r.GetBytes(), r.GetCount()
+	for _, row := range r.GetRows() {
+		name := fmt.Sprintf("%q", row.GetName())
+		if len(row.GetName()) == 0 {
+			name = "(no user)"
+		} else if u.hex && subject == "PREFIX" {
+			name = fmt.Sprintf("%x", row.GetName())
+		}
+		u.out.row(name, byteSize(row.GetBytes()), row.GetCount())
+		size, count = size-row.GetBytes(), count-row.GetCount()
+	}
+	if count > 0 {
+		u.out.row("(others)", byteSize(size), count)
+	}
+	u.out.row()
+}

@@ -1,0 +1,50 @@
+package member
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+)
+
+// startUsage starts the service that ranks prefixes and users.
+func (m *Member) startUsage() {
+	m.Usage = usage.New(usage.Config{
+		Self: m.Roster.self, Shards: m.shardsToScan,
+		Nodes: func() map[uint64]string {
+			names := make(map[uint64]string)
+			for id, n := range m.Cluster.State().Nodes {
+				names[id] = cmp.Or(n.Name, strconv.FormatUint(id, 16))
+			}
+			return names
+		},
+		Replica: func(id uint64) (usage.Store, bool) {
+			// The layout omits the replicas that are withdrawn for a full disk.
+			if d := m.Replicas.Layout().Shards[id]; d != nil && d.Shape().HasShape() {
+				return d.Store(), d.Replica().Leader().ReplicaID != 0
+			}
+			return nil, false
+		},
+		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+			return remote.CallUsage(ctx, m.Network, node, request)
+		},
+	})
+	m.background.Go(func() { m.Usage.Run(m.ctx) })
+}
+
+// shardsToScan lists each shard's leader first, because a follower may lag.
+func (m *Member) shardsToScan() (shards []usage.Shard) {
+	state := m.Cluster.State()
+	for _, r := range state.Map.Ranges() {
+		nodes := state.Holders(r.Shard)
+		report, _ := m.Board.Shard(r.Shard)
+		if i := slices.Index(nodes, report.Node); i > 0 {
+			nodes[0], nodes[i] = nodes[i], nodes[0]
+		}
+		shards = append(shards, usage.Shard{ID: r.Shard, Keys: r.Keys, Nodes: nodes})
+	}
+	return shards
+}
