@@ -41,10 +41,14 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{shards: Shard[], reshard?: Reshard, stale?: boolean}} Shards */
 /** @typedef {{user: string, address: string, held: number, waiting: number}} BudgetClient */
 /** @typedef {{name: string, limit: number, used: number, waiting: number, refusals: number, heaviest: BudgetClient[]}} Budget */
+/** @typedef {{rows: {name_base64: string, count: number, bytes: number}[], count: number, bytes: number, estimated: boolean}} Ranking */
+/** @typedef {{live: Ranking, history: Ranking, writes: Ranking, users: Ranking, window_seconds: number, warnings: string[]}} Usage */
 /** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */
 
 // This exceeds the server's default request timeout, so that the server's own error usually arrives first.
 const timeoutMs = 30_000;
+// The server's limit for a usage scan.
+const scanMs = 240_000;
 
 export class ApiError extends Error {
   /**
@@ -93,11 +97,12 @@ function errorOf(status, body) {
  * @param {string} path
  * @param {AbortSignal | undefined} signal
  * @param {object} [body]
+ * @param {number} [limitMs]
  * @returns {Promise<string>}
  */
-async function send(path, signal, body) {
+async function send(path, signal, body, limitMs = timeoutMs) {
   const login = currentLogin();
-  const timeout = AbortSignal.timeout(timeoutMs);
+  const timeout = AbortSignal.timeout(limitMs);
   let response, text;
   try {
     // The URL is relative, so that a proxy can serve the node under a prefix.
@@ -304,4 +309,13 @@ export function listShards(signal) {
  */
 export function listBudgets(signal) {
   return call("api/v1/budgets", signal);
+}
+
+/**
+ * @param {{prefix_base64: string, window_seconds: number, by_count: boolean}} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<Usage>}
+ */
+export async function getUsage(query, signal) {
+  return parse(await send("api/v1/usage", signal, query, scanMs + timeoutMs));
 }

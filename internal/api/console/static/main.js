@@ -14,10 +14,11 @@ import { closeRelease } from "./release.js";
 import { currentRoute, locksUrl } from "./route.js";
 import { currentLogin, sessionEvents, setLogin } from "./session.js";
 import { showShards } from "./shards.js";
+import { showUsage } from "./usage.js";
 
 /** @import { Route } from "./route.js" */
 
-const titles = { locks: "Locks", cluster: "Cluster", load: "Load" };
+const titles = { locks: "Locks", cluster: "Cluster", load: "Load", usage: "Usage" };
 
 const pauseButton = byId("pause", HTMLButtonElement);
 const logoutButton = byId("logout", HTMLButtonElement);
@@ -41,7 +42,7 @@ function show(route) {
   shown = route;
   closeRelease();
   byId("nav", HTMLElement).hidden = byId("tools", HTMLElement).hidden = !route;
-  for (const page of ["locks", "cluster", "load"]) {
+  for (const page of Object.keys(titles)) {
     byId(page, HTMLElement).hidden = page !== route?.page;
     byId(`nav-${page}`, HTMLElement).ariaCurrent = page === route?.page ? "page" : null;
   }
@@ -50,6 +51,7 @@ function show(route) {
   showLock(locks?.lock ?? "");
   showShards(route?.page === "cluster");
   showBudgets(route?.page === "load");
+  showUsage(route?.page === "usage" ? route.under : undefined);
   if (locks && !locks.lock && before?.lock) focusList(before.lock);
   document.title = `${visibleName(locks?.lock ?? "") || (route ? titles[route.page] : "Log in")} · Latchkey`;
 }

@@ -1,17 +1,18 @@
 // The state in the URL's fragment, which makes every view linkable.
 
-/** @typedef {{page: "locks" | "cluster" | "load", prefix: string, holder: string, sort: "waiters" | "name", lock: string}} Route */
+/** @typedef {{page: "locks" | "cluster" | "load" | "usage", prefix: string, holder: string, sort: "waiters" | "name", lock: string, under: string}} Route */
 
 /** @returns {Route} */
 export function currentRoute() {
   const [path, ...query] = location.hash.split("?");
   const params = new URLSearchParams(query.join("?"));
   return {
-    page: path === "#/cluster" ? "cluster" : path === "#/load" ? "load" : "locks",
+    page: path === "#/cluster" ? "cluster" : path === "#/load" ? "load" : path === "#/usage" ? "usage" : "locks",
     prefix: params.get("prefix") ?? "",
     holder: params.get("holder") ?? "",
     sort: params.get("sort") === "name" ? "name" : "waiters",
     lock: params.get("lock") ?? "",
+    under: params.get("under") ?? "",
   };
 }
 
