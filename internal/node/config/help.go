@@ -16,6 +16,7 @@ const helpIntro = `Usage:
   latchkey placement    configure replicas and voters (placement --help)
   latchkey member ...   list and remove members (member --help)
   latchkey quota ...    limit the keys under a prefix (quota --help)
+  latchkey usage ...    find who fills or loads the store (usage --help)
   latchkey check        check health, or whether a node can stop (check --help)
   latchkey upgrade ...  show and finalize an upgrade (upgrade --help)
   latchkey snapshot ... verify and restore backups (snapshot --help)
