@@ -52,7 +52,7 @@ func dialH2(t *testing.T, s *server) h2Client {
 	}
 	t.Cleanup(func() { raw.Close() })
 	raw.SetDeadline(time.Now().Add(time.Minute))
-	conn, err := new(http2.Transport).NewClientConn(raw)
+	conn, err := new(http2.Transport).NewClientConn(raw) //nolint:staticcheck // its replacement cannot send a ping
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func nearlyAlerting() Survey {
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
 		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
 		vitals.ProjectedSize: {"": {Value: 100}}, vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
-		vitals.RecoveryBlocked: nil, vitals.RollbackDetected: nil,
+		vitals.RecoveryBlocked: nil, vitals.RollbackDetected: nil, vitals.LinksSlow: nil, vitals.SpaceLevel: nil, vitals.OutOfSpace: nil,
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
 	}}
 	s.Probes[1] = p
