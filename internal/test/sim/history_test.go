@@ -7,11 +7,14 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -35,7 +38,7 @@ type op struct {
 	// begin and end are places in the order of all beginnings and ends.
 	begin, end     int64
 	beganAt, ended time.Time
-	// outage is, for a serializable read, the longest time that any data replica had been without a leader at beganAt.
+	// outage is, for a serializable read, the result of process.outage at beganAt.
 	outage time.Duration
 	// shown is what clients of the node had seen before.
 	shown   int64
@@ -114,12 +117,8 @@ type history struct {
 // do makes one call on a node and records it.
 func (h *history) do(ctx context.Context, p *process, req proto.Message) *op {
 	o := &op{p: p, req: req, shown: p.shown.Load(), begin: h.clock.Add(1), beganAt: time.Now()}
-	if o.serializable() {
-		for _, holder := range p.node.c.alive() {
-			for _, d := range holder.shards() {
-				o.outage = max(o.outage, d.Replica().LeaderlessFor())
-			}
-		}
+	if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
+		o.outage = p.outage(keys.FromRange(r.Key, r.RangeEnd))
 	}
 	o.err = errCut
 	if p.enter() {
@@ -142,6 +141,26 @@ func (h *history) do(ctx context.Context, p *process, req proto.Message) *op {
 	defer h.mu.Unlock()
 	h.ops = append(h.ops, o)
 	return o
+}
+
+// outage returns the longest time without a leader among the replicas that can serve p's read of span.
+func (p *process) outage(span keys.Span) (longest time.Duration) {
+	layout, hides := p.local.Layout(), p.node.c.options.hides
+	for _, r := range layout.State.Map.Ranges() {
+		if !r.Keys.Overlaps(span) {
+			continue
+		}
+		holders := []*process{p}
+		if layout.Shards[r.Shard] == nil || layout.Bypassed[r.Shard] || hides != nil && hides(p.node.id, r.Shard) {
+			holders = p.node.c.alive()
+		}
+		for _, holder := range holders {
+			if d := holder.shards()[r.Shard]; d != nil {
+				longest = max(longest, d.Replica().LeaderlessFor())
+			}
+		}
+	}
+	return longest
 }
 
 // rejected reports whether an error says that nothing was done.
@@ -181,4 +200,23 @@ func (h *history) tally() (counts [3]int) {
 		counts[o.outcome]++
 	}
 	return counts
+}
+
+func TestOutageElsewhereExcusesNoStaleRead(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		c.net.setDecide(func(l link, system bool, m *raftpb.Message) fate {
+			return fate{lose: !system && m.ShardID == shardB && (l.to == 3 || l.from == 3)}
+		})
+		defer c.net.setDecide(nil)
+		time.Sleep(2 * callTimeout)
+		for _, read := range []struct {
+			p       *process
+			end     string
+			excused bool
+		}{{c.node(1), "e", false}, {c.node(3), "a0", false}, {c.node(3), "e", true}} {
+			if o := new(history).do(c.ctx, read.p, serializableRange("a", read.end)); (o.outage > 0) != read.excused {
+				c.tb.Errorf("outage of %v: %v", o.outage, o)
+			}
+		}
+	})
 }
