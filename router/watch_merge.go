@@ -1,6 +1,8 @@
 package router
 
 import (
+	"time"
+
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -20,6 +22,9 @@ type mergedWatcher struct {
 	after int64
 	// created is the revision at the creation of a watcher with a start revision, and otherwise 0.
 	created int64
+	// pastTimer wakes the group at pastDeadline, when awaitPast gives up. It is nil until the first wait.
+	pastTimer    *time.Timer
+	pastDeadline time.Time
 	// ended is set once the watcher is closed or compacted.
 	ended bool
 }
@@ -78,6 +83,9 @@ func (m *mergedWatcher) close() {
 		return
 	}
 	m.ended = true
+	if m.pastTimer != nil {
+		m.pastTimer.Stop()
+	}
 	for _, p := range m.subWatchers {
 		m.g.r.revisionCloser.watch(p.feed.d, -1)
 		p.feed.group.Close()
@@ -221,18 +229,22 @@ func (m *mergedWatcher) newest() (rev int64) {
 }
 
 // awaitPast delays the first batch until the shards have resolved the buffered events that precede the watcher, because
-// some clients read only one response. It ignores shards with key locks or without a leader, which may take long. It
+// some clients read only one response. It gives up after an election timeout, because a shard may be down. It
 // returns true if the group will be woken.
 func (m *mergedWatcher) awaitPast() (waits bool) {
-	if m.after != 0 {
+	if m.after != 0 || m.pastTimer != nil && !time.Now().Before(m.pastDeadline) {
 		return false
 	}
 	past := min(m.created, m.newest())
 	for _, p := range m.subWatchers {
 		at, current := p.feed.group.ProgressOf(subWatcherID)
-		if current && at < past && hasLeader(p.feed.d) && !p.feed.group.Held() && !p.feed.await(past) {
+		if current && at < past && !p.feed.await(past) {
 			waits = true
 		}
+	}
+	if waits && m.pastTimer == nil {
+		m.pastDeadline = time.Now().Add(m.g.r.election)
+		m.pastTimer = time.AfterFunc(m.g.r.election, m.subWatchers[0].feed.notify)
 	}
 	return waits
 }
