@@ -18,6 +18,8 @@ import (
 )
 
 const (
+	// resolvedFormat is part of the checksum, so a node ignores a file of another format.
+	resolvedFormat = 1
 	// resolvedInterval is the shortest time between two writes of a ResolvedFile.
 	resolvedInterval = time.Second
 	// maxResolvedBytes is far more than a ResolvedFile of a full shard map takes.
@@ -31,9 +33,9 @@ type ResolvedFile struct {
 	Path string
 }
 
-// resolvedSum returns the checksum that precedes the file's JSON. It covers the cluster's ID.
+// resolvedSum returns the checksum that precedes the file's JSON. It covers the format and the cluster's ID.
 func resolvedSum(cluster uint64, body []byte) [sha256.Size]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "%d%s", cluster, body))
+	return sha256.Sum256(fmt.Appendf(nil, "%d/%d%s", resolvedFormat, cluster, body))
 }
 
 // load returns the file's contents, or nil if they are unusable.

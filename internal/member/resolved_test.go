@@ -1,6 +1,7 @@
 package member
 
 import (
+	"crypto/sha256"
 	"maps"
 	"os"
 	"path/filepath"
@@ -10,6 +11,17 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
+
+func TestResolvedFileOfAnotherFormatIsIgnored(t *testing.T) {
+	f := ResolvedFile{vfs.Default, filepath.Join(t.TempDir(), "resolved")}
+	const body = `{"2":{}}`
+	for format, want := range map[string]int{"": 0, "1/": 1, "2/": 0} {
+		sum := sha256.Sum256([]byte(format + "7" + body))
+		if err := os.WriteFile(f.Path, append(sum[:], body...), 0o600); err != nil || len(f.load(7)) != want {
+			t.Errorf("format %q: loaded %v, %v", format, f.load(7), err)
+		}
+	}
+}
 
 func TestResolvedFileIsIgnoredUnlessIntact(t *testing.T) {
 	f := ResolvedFile{vfs.Default, filepath.Join(t.TempDir(), "resolved")}
