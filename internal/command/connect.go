@@ -110,7 +110,7 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	defer cancel()
 	var backoff hedge.Backoff
 	for {
-		etcd, err := clientv3.New(config)
+		etcd, err := dial(ctx, config)
 		if !hedge.Transient(err) {
 			return etcd, err
 		}
@@ -118,4 +118,19 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// dial is clientv3.New, but abandons the login if ctx ends. The client outlives ctx.
+func dial(ctx context.Context, config clientv3.Config) (*clientv3.Client, error) {
+	lifetime, abandon := context.WithCancel(context.WithoutCancel(ctx))
+	config.Context = lifetime
+	keep := context.AfterFunc(ctx, abandon)
+	etcd, err := clientv3.New(config)
+	if keep() {
+		return etcd, err
+	}
+	if err == nil {
+		_ = etcd.Close() // it was not used
+	}
+	return nil, context.Cause(ctx)
 }

@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
@@ -72,6 +73,12 @@ func (u *undoer) connected(run func(ctx context.Context, store *undo.Store, arg 
 			return err
 		}
 		defer func() { _ = etcd.Close() }()
+		// The store retries for several timeouts, which is worthwhile only after the work has begun.
+		if _, err := request(cmd.Context(), &u.connection, func(ctx context.Context) (*pb.MemberListResponse, error) {
+			return pb.NewClusterClient(etcd.ActiveConnection()).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+		}); errors.Is(err, errNoAnswer) {
+			return err
+		}
 		return explainFailure(cmd.Context(), run(cmd.Context(), undo.NewStore(etcd.ActiveConnection(), u.commandTimeout), args[0]))
 	}
 }

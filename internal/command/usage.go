@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -80,20 +81,29 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 	return err
 }
 
-// fetch first asks only for the writes, so that an unreachable cluster fails promptly. It never hedges the scan.
+// fetch never hedges the scan. A concurrent request for only the writes ends it promptly if the cluster is unreachable.
 func (u *usageRanker) fetch(ctx context.Context, calls latchkeyv1.UsageClient) (*latchkeyv1.UsageReport, error) {
 	quick := proto.CloneOf(&u.query)
 	quick.WritesOnly = true
 	u.commandTimeout += usage.NodeTimeout // the server waits this long for a frozen member
-	report, err := request(ctx, &u.connection, func(ctx context.Context) (*latchkeyv1.UsageReport, error) {
-		return calls.GetUsage(ctx, quick)
-	})
-	if err != nil || u.query.WritesOnly {
-		return report, err
+	writes := func(ctx context.Context) (*latchkeyv1.UsageReport, error) { return calls.GetUsage(ctx, quick) }
+	if u.query.WritesOnly {
+		return request(ctx, &u.connection, writes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, usage.Timeout+u.commandTimeout)
 	defer cancel()
-	return calls.GetUsage(ctx, &u.query, grpc.WaitForReady(false))
+	var report *latchkeyv1.UsageReport
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error {
+		_, err := request(ctx, &u.connection, writes)
+		return err
+	})
+	both.Go(func() (err error) {
+		report, err = calls.GetUsage(ctx, &u.query, grpc.WaitForReady(true))
+		return err
+	})
+	err := both.Wait()
+	return report, err
 }
 
 func (u *usageRanker) ranking(title, subject, unit string, r *latchkeyv1.UsageRanking) {

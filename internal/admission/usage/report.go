@@ -30,6 +30,8 @@ type Query struct {
 	Window              time.Duration
 	Limit               int
 	ByCount, WritesOnly bool
+	// BeforeScan, if set, is called before the shard map is read.
+	BeforeScan func()
 }
 
 // Report ranks the usage of the whole cluster. A node or shard that fails adds a warning.
@@ -45,6 +47,9 @@ func (s *Service) Report(ctx context.Context, q Query) (*latchkeyv1.UsageReport,
 	}
 	defer func() { <-turn }()
 	report, up := s.collectWrites(ctx, q)
+	if q.BeforeScan != nil {
+		q.BeforeScan()
+	}
 	for attempt := 1; !q.WritesOnly; attempt++ {
 		shards := s.c.Shards()
 		sizes := s.collectSizes(ctx, q, shards, up)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"net/http"
+	"sync"
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -37,12 +38,17 @@ func (u *usageServer) GetUsage(ctx context.Context, r *latchkeyv1.GetUsageReques
 		return nil, invalid("the window must be from 1 second to %.0f hours", usage.MaxWindow.Hours())
 	}
 	quorate, done := u.s.whileQuorate(ctx)
-	current := r.GetWritesOnly() || u.s.catchUp(quorate) // only a scan needs the shard map
-	done()
+	defer done()
+	// Only a scan needs the shard map. Catch up while the writes are collected, so that the waits for silent nodes do not add up.
+	current := false
+	var catchingUp sync.WaitGroup
+	catchingUp.Go(func() { current = r.GetWritesOnly() || u.s.catchUp(quorate) })
 	report, err := u.s.c.Usage.Report(ctx, usage.Query{
 		Prefix: r.GetPrefix(), Window: cmp.Or(time.Duration(r.GetWindowSeconds())*time.Second, time.Hour),
 		Limit: cmp.Or(int(r.GetLimit()), defaultUsageRows), ByCount: r.GetByCount(), WritesOnly: r.GetWritesOnly(),
+		BeforeScan: catchingUp.Wait,
 	})
+	catchingUp.Wait()
 	if err != nil {
 		return nil, u.status(err)
 	}
