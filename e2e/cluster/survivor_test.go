@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -52,6 +53,7 @@ func TestSurvivorIsPromptAndRecent(t *testing.T) {
 	for command, fails := range map[string]bool{
 		"shard split q": true, "shard merge p/m": true, "shard move 2 n1 n2": true, "placement pause": true, "placement drain n2": true,
 		"quota remove q": true, "upgrade finalize": true, "member remove n2": true, "member allow n9": true, "check": true,
+		"undo find p/": true, "locks ls": true, "usage": false,
 		"shard list": false, "placement status": false, "quota list": false, "upgrade status": false, "member list": false,
 	} {
 		commands.Go(func() {
@@ -66,6 +68,20 @@ func TestSurvivorIsPromptAndRecent(t *testing.T) {
 	commands.Wait()
 	c.must(c.Nodes[1].Thaw())
 	c.must(c.Nodes[2].Thaw())
+}
+
+func TestUpgradeStatusReachesMembersWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	c := layNodes(t, 1, nil, faults.Options{Nodes: 4})
+	c.must(c.Start(c.bound()))
+	c.must(c.Nodes[2].Freeze())
+	c.must(c.Nodes[3].Freeze())
+	<-time.After(5 * time.Second) // the others stop waiting for an election
+	if out, err := c.administer("upgrade status"); err != nil || strings.Count(out, "no response") != 2 {
+		t.Errorf("%v\n%s", err, out)
+	}
+	c.must(c.Nodes[2].Thaw())
+	c.must(c.Nodes[3].Thaw())
 }
 
 func TestAdminCommandOutlastsAnElection(t *testing.T) {

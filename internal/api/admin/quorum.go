@@ -27,6 +27,7 @@ func (s *Service) whileQuorate(ctx context.Context) (_ context.Context, done fun
 }
 
 // inspect runs a read for root. The context of read ends early without a quorum, and read then returns the node's own view.
+// It may have ended before read starts, so read must use it only for calls that need a quorum.
 func inspect[T any](ctx context.Context, p mounted, read func(context.Context) *T) (*T, error) {
 	ctx, done := p.s.whileQuorate(ctx)
 	defer done()

@@ -31,7 +31,13 @@ type upgrades struct {
 
 // GetUpgrade returns the versions. Without a quorum it returns the node's own view, marked as stale.
 func (u *upgrades) GetUpgrade(ctx context.Context, _ *latchkeyv1.GetUpgradeRequest) (*latchkeyv1.UpgradeStatus, error) {
-	return inspect(ctx, u.mounted, func(ctx context.Context) *latchkeyv1.UpgradeStatus { return u.askAll(ctx, 0) })
+	if err := u.requireRoot(ctx); err != nil {
+		return nil, err
+	}
+	// Members respond without a quorum, so they get their own time.
+	ctx, done := u.s.whileQuorate(ctx)
+	defer done()
+	return u.askAll(ctx, 0), nil
 }
 
 // FinalizeUpgrade has every member announce its version, after checking that they all can.
