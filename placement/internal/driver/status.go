@@ -78,6 +78,7 @@ func (d *Driver) status() *latchkeyv1.PlacementStatus {
 		},
 		Driver: view.Name(d.c.Cluster.MemberID()), Shards: small(len(view.Shards)), Running: d.running(state, view), Warnings: plan.Warnings,
 	}
+	status.Warnings = append(status.Warnings, spaceWarnings(state, view, d.c.Board)...)
 	for _, risk := range health.ZoneRisks(state) {
 		status.Warnings = append(status.Warnings, risk.GetText()+"; "+risk.GetRemedy())
 	}
