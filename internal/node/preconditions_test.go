@@ -41,7 +41,7 @@ func TestCheckFindsUnmetPreconditions(t *testing.T) {
 	}
 
 	restart("--initial-cluster-token=another", listing(t, c.machines[1:]...))
-	c.finds(false, "n2 could not rejoin", "is not the cluster's token", "omits the member at http://"+c.machines[0].peers)
+	c.finds(false, "n2 would be unable to rejoin", "is not the cluster's token", "omits the member at http://"+c.machines[0].peers)
 	if got := measured(t, m.node)["latchkey_recovery_blocked"]; got != 2 {
 		t.Errorf("the metric has %v unmet preconditions, want 2", got)
 	}

@@ -110,7 +110,7 @@ var alertCases = map[string]struct {
 	"BackupOverdue":          {"> 2 * max", reads(vitals.BackupAge, "", series{Value: 8100}), "2h15m0s old"},
 	"RollbackDetected":       {"== 1", reads(vitals.RollbackDetected, "", series{Value: 1}), "returned on older data"},
 	"BackupFailing":          {"> 3", reads(vitals.BackupFailures, "", series{Increase: 3}), "3 attempts"},
-	"RecoveryBlocked":        {"== 1", fails(vitals.Token), "n1 could not rejoin after losing its data: the reason"},
+	"RecoveryBlocked":        {"== 1", fails(vitals.Token), "n1 would be unable to rejoin if it lost its data: the reason"},
 	"RecoverySettingsDiffer": {"!= min", lacksAutoRestore, "n1 and n2 differ in --auto-restore"},
 	"AcquiresFailing":        {"> 0.05", reads(vitals.Acquires, "failed", series{Increase: 6, Earlier: 6}), "6 of 101 acquire"},
 	"LocksExpiring":          {"> 3", reads(vitals.Expiries, "", series{Increase: 3}), "3 held locks expired"},

@@ -14,10 +14,10 @@ var unmet = map[vitals.Precondition]struct {
 	problem             bool
 	consequence, remedy string
 }{
-	vitals.Token:        {true, "could not rejoin after losing its data", "restart it with the cluster's token, or restart all members with a new one and --change-cluster-token; its log says if the cluster has the public default"},
+	vitals.Token:        {true, "would be unable to rejoin if it lost its data", "add --change-cluster-token on each member to switch to a new token, or restart this node with the cluster's token; its log says if the cluster has the public default"},
 	vitals.TokenChange:  {true, "has not finished changing the cluster token", "restart each member with the same new token and --change-cluster-token, and remove lost members; until then the old token may be valid"},
-	vitals.PeerList:     {false, "might wait or create a second cluster after losing its data", "restart it with a list of exactly the members"},
-	vitals.Admission:    {false, "would not be admitted after losing its data", "finish the upgrade, or run latchkey member allow"},
+	vitals.PeerList:     {false, "might wait or create a second cluster if it lost its data", "restart it with a list of exactly the members"},
+	vitals.Admission:    {false, "would not be admitted if it lost its data", "finish the upgrade, or run latchkey member allow"},
 	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},
 	vitals.Destination:  {true, "cannot read its backups", "check its --backup-url, credentials and network"},
 	vitals.RecentBackup: {true, "could not restore a recent backup", "make sure that backups succeed, and that all nodes share one destination"},
