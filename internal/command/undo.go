@@ -7,8 +7,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/signal"
 	"strconv"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -106,7 +109,7 @@ func (u *undoer) find(ctx context.Context, store *undo.Store, _ string) error {
 	if u.limit < 1 {
 		return fmt.Errorf("--limit must be positive; %w", errUsage)
 	}
-	found, oldest, err := store.Find(ctx, u.keys[0], u.limit)
+	found, total, oldest, err := store.Find(ctx, u.keys[0], u.limit)
 	if err != nil {
 		return err
 	}
@@ -115,10 +118,14 @@ func (u *undoer) find(ctx context.Context, store *undo.Store, _ string) error {
 	for _, d := range found {
 		p.row(d.Revision-1, d.Keys, u.quote(d.First))
 	}
+	err = p.flush()
+	if total > len(found) {
+		_, _ = fmt.Fprintf(u.streams.Err, "warning: the list omits the earliest %d of %d deletions; to see all, pass --limit %[2]d\n", total-len(found), total)
+	}
 	if oldest > 1 {
 		_, _ = fmt.Fprintf(u.streams.Err, "the history starts at revision %d; earlier deletions need a backup\n", oldest)
 	}
-	return p.flush()
+	return err
 }
 
 func (u *undoer) plan(ctx context.Context, store *undo.Store, _ string) (err error) {
@@ -132,27 +139,36 @@ func (u *undoer) plan(ctx context.Context, store *undo.Store, _ string) (err err
 		r.Source = from.Keys
 		_, _ = fmt.Fprintf(u.streams.Err, "the backup is at revision %d\n", from.Summary().Revision)
 	}
-	// An existing plan may hold the last copy of compacted values.
-	f, err := os.OpenFile(u.output, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return fmt.Errorf("%w; choose another --output", err)
-	}
-	file, out, count := bufio.NewWriter(f), bufio.NewWriter(u.streams.Out), make(map[undo.Action]int)
-	err = store.Plan(ctx, file, r, func(c undo.Change) error {
-		count[c.Action]++
-		_, err := fmt.Fprintf(out, "%-6s %s\n", c.Action, u.quote(c.Key))
-		return err
+	// A closed pipe must fail the write instead of killing the process, which would leave the temporary file.
+	pipe := make(chan os.Signal, 1)
+	signal.Notify(pipe, syscall.SIGPIPE)
+	defer signal.Stop(pipe)
+	out, count := bufio.NewWriter(u.streams.Out), make(map[undo.Action]int)
+	err = undo.Save(u.output, func(file io.Writer) error {
+		err := store.Plan(ctx, file, r, func(c undo.Change) error {
+			count[c.Action]++
+			_, err := fmt.Fprintf(out, "%-6s %s\n", c.Action, u.quote(c.Key))
+			return err
+		})
+		return cmp.Or(err, out.Flush())
 	})
-	if err = cmp.Or(err, out.Flush(), file.Flush(), f.Sync(), f.Close()); err != nil {
-		_ = os.Remove(u.output) // apply rejects an incomplete plan anyway
-		if errors.Is(err, rpctypes.ErrCompacted) {
-			return fmt.Errorf("%w; plan again with --backup", err)
-		}
+	switch {
+	case errors.Is(err, rpctypes.ErrCompacted):
+		return fmt.Errorf("%w; plan again with --backup", err)
+	case errors.Is(err, syscall.EPIPE):
+		return errors.New("standard output was closed, so no plan was saved; redirect it to a file instead")
+	case err != nil:
 		return err
 	}
-	_, err = fmt.Fprintf(u.streams.Out, "%d to create, %d to update, %d to delete, %d skipped (leased), %d kept (need --overwrite)\n"+
-		"to make these changes, run: latchkey undo apply %s\n",
-		count[undo.Create], count[undo.Update], count[undo.Delete], count[undo.Skip], count[undo.Keep], escape(u.output))
+	next := "to make these changes, run: latchkey undo apply " + escape(u.output)
+	if count[undo.Create]+count[undo.Update]+count[undo.Delete] == 0 {
+		next = "there is nothing to apply"
+	}
+	_, err = fmt.Fprintf(u.streams.Out, "%d to create, %d to update, %d to delete, %d skipped (leased), %d kept (need --overwrite)\n%s\n",
+		count[undo.Create], count[undo.Update], count[undo.Delete], count[undo.Skip], count[undo.Keep], next)
+	if errors.Is(err, syscall.EPIPE) {
+		return nil // the plan is complete
+	}
 	return err
 }
 

@@ -105,7 +105,7 @@ func TestUndo(t *testing.T) {
 			n.put("p/now-leased", "new", lease)
 			n.put("p/lock/2", "new", lease)
 
-			if row := strings.Fields(n.run("undo find p/ --limit 1", 0, ""))[6:]; !cmp.Equal(row, []string{fmt.Sprint(rev), "5", `"p/\x1b[2J\n\xff"`}) {
+			if row := strings.Fields(n.run("undo find p/ --limit 1", 0, ""))[6:9]; !cmp.Equal(row, []string{fmt.Sprint(rev), "5", `"p/\x1b[2J\n\xff"`}) {
 				t.Errorf("found %q, want revision %d", row, rev)
 			}
 			from := fmt.Sprint(" --revision ", rev)
@@ -242,4 +242,48 @@ func TestUndoRejectsBadInput(t *testing.T) {
 		other.put("k", "")
 	}
 	n.run("undo apply @plan --endpoints "+other.Endpoint, 1, "another cluster")
+}
+
+func TestUndoFindCountsOmittedDeletions(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t)
+	for range 23 {
+		n.put("p/a", "")
+		n.put("p/b", "")
+		n.remove("p/")
+	}
+	n.run("undo find p/", 0, "omits the earliest 3 of 23 deletions; to see all, pass --limit 23")
+	if out := n.run("undo find p/ --limit 23", 0, ""); strings.Contains(out, "omits") || strings.Count(out, "p/a") != 23 {
+		t.Error(out)
+	}
+}
+
+// onOutput is an output stream that calls a function for each write.
+type onOutput func(text string) error
+
+func (f onOutput) Write(p []byte) (int, error) { return len(p), f(string(p)) }
+
+func TestUndoPlanAppearsOnlyWhenComplete(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t)
+	n.put("p/a", "old")
+	path := filepath.Join(n.dir, "plan")
+	args := []string{"undo", "plan", "p/", "--endpoints", n.Endpoint, "--command-timeout=1m", "--output", path, "--revision", fmt.Sprint(n.remove("p/"))}
+	closed := onOutput(func(string) error {
+		if _, err := os.Lstat(path); err == nil {
+			t.Error("the incomplete plan is visible")
+		}
+		return io.ErrClosedPipe
+	})
+	rival := onOutput(func(string) error { return os.WriteFile(path, []byte("rival"), 0o600) })
+	for files, out := range []onOutput{closed, rival} {
+		code := Run(t.Context(), args, Streams{Out: out, Err: io.Discard})
+		if left, _ := os.ReadDir(n.dir); code != exitFailed || len(left) != files {
+			t.Errorf("exit code %d and files %v, want %d files", code, left, files)
+		}
+	}
+	if kept, _ := os.ReadFile(path); string(kept) != "rival" {
+		t.Error("the plan replaced another file")
+	}
+	n.run("undo plan q/ --output @empty --revision 1", 0, "nothing to apply")
 }

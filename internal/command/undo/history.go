@@ -140,11 +140,12 @@ type Deletion struct {
 	First    []byte
 }
 
-// Find returns the last deletions under a prefix, at most limit, oldest first. oldest is the lowest revision that can be read.
-func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Deletion, oldest int64, err error) {
+// Find returns the last deletions under a prefix, at most limit, oldest first. total also counts the earlier ones.
+// oldest is the lowest revision that can be read.
+func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Deletion, total int, oldest int64, err error) {
 	now, err := s.now(ctx, prefix)
 	if err != nil {
-		return nil, 0, err
+		return nil, 0, 0, err
 	}
 	h := history{store: s}
 	defer h.close()
@@ -153,6 +154,7 @@ func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Del
 			return
 		}
 		if n := len(found); n == 0 || found[n-1].Revision != e.Kv.ModRevision {
+			total++
 			found = append(found[max(0, n+1-limit):], Deletion{Revision: e.Kv.ModRevision, First: e.Kv.Key})
 		}
 		found[len(found)-1].Keys++
@@ -161,10 +163,10 @@ func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Del
 	for compacted := int64(1); compacted != 0 && err == nil; {
 		oldest = compacted
 		err = s.retry(ctx, func() (err error) {
-			found = nil
+			found, total = nil, 0
 			compacted, err = h.deletions(ctx, &pb.WatchCreateRequest{Key: key, RangeEnd: end, StartRevision: oldest + 1, PrevKv: true}, now.Revision, count)
 			return err
 		})
 	}
-	return found, oldest, err
+	return found, total, oldest, err
 }

@@ -63,7 +63,7 @@ func (s *slowHistory) find(t *testing.T) ([]Deletion, error) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	found, _, err := NewStore(conn, time.Second).Find(t.Context(), nil, 10)
+	found, _, _, err := NewStore(conn, time.Second).Find(t.Context(), nil, 10)
 	return found, err
 }
 
