@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -56,11 +55,8 @@ func runRecover(ctx context.Context, paths []string, output string, options reco
 	if _, err := os.Lstat(output); err == nil {
 		return fmt.Errorf("%s already exists; choose another --output", output)
 	}
-	if !signal.Ignored(syscall.SIGHUP) { // clean up if the terminal closes, unless under nohup
-		var stop context.CancelFunc
-		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
-		defer stop()
-	}
+	ctx, stop := cancelOnHangup(ctx)
+	defer stop()
 	defer func() { err = explainRecover(ctx, err, paths, output, options) }()
 	work, remove, err := makeWork(output)
 	if err != nil {
