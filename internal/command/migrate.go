@@ -28,12 +28,14 @@ it. Start the new cluster only then. See docs/migration.md.`,
 			if to != "latchkey" && to != "etcd" {
 				return fmt.Errorf("--to must be latchkey or etcd; %w", errUsage)
 			}
-			etcd, err := c.open(cmd.Context())
+			ctx, stop := cancelOnHangup(cmd.Context())
+			defer stop()
+			etcd, err := c.open(ctx)
 			if err != nil {
 				return err
 			}
 			defer func() { _ = etcd.Close() }()
-			return explainFailure(cmd.Context(), migrate.Run(cmd.Context(), migrate.Config{
+			return explainFailure(ctx, migrate.Run(ctx, migrate.Config{
 				Client: etcd, Timeout: c.commandTimeout, Settle: migrateSettle, ToEtcd: to == "etcd", Path: args[0], Stopped: migrate.Refuses,
 				Say: func(text string) { _, _ = fmt.Fprintln(s.Err, escape(text)) },
 			}))

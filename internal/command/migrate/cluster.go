@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // freezer is the member ID of the alarm: "migrate" in ASCII. Latchkey would refuse reads if the alarm named a real member, or 0.
@@ -50,12 +51,12 @@ func (m *migration) connect(ctx context.Context) error {
 		}
 		conn, err := m.Client.Dial(endpoint)
 		if err != nil {
-			return err
+			return explainSilence(endpoint, err)
 		}
 		m.members = append(m.members, member{address, conn})
 		s, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 		if err != nil {
-			return err
+			return explainSilence(endpoint, err)
 		}
 		i := slices.IndexFunc(missing, func(m *pb.Member) bool { return m.ID == s.Header.MemberId })
 		if i < 0 || s.Header.ClusterId != list.Header.ClusterId {
@@ -70,6 +71,15 @@ func (m *migration) connect(ctx context.Context) error {
 		return fmt.Errorf("--endpoints lacks member %x (%s); add it, or remove the member if it is dead", missing[0].ID, missing[0].Name)
 	}
 	return nil
+}
+
+// explainSilence blames one member for a transient error, because the cluster has already responded.
+func explainSilence(endpoint string, err error) error {
+	if !hedge.Transient(err) {
+		return err
+	}
+	return fmt.Errorf("endpoint %s does not respond (%s), and a migration needs every member; start it, or remove it from the cluster and from --endpoints",
+		endpoint, status.Convert(err).Message())
 }
 
 func (m *migration) disconnect() {

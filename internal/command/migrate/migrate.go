@@ -55,6 +55,11 @@ type migration struct {
 
 // Run returns nil after the old cluster has stopped in the state of the snapshot. Otherwise it leaves no snapshot.
 func Run(ctx context.Context, c Config) error {
+	unlock, err := lockPath(c.Path)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	if _, err := os.Lstat(c.Path); err == nil {
 		return fmt.Errorf("%s exists; delete it and all directories that were restored from it", c.Path)
 	}
@@ -93,8 +98,9 @@ func Run(ctx context.Context, c Config) error {
 		err = m.keeper.outlived(m.attached, stopped)
 	}
 	if err != nil {
+		err = errors.Join(err, os.Remove(m.Path)) // first, because a write to a closed pipe kills the process
 		m.Say("do not start the new cluster, and delete its directories; with the old cluster running, migrate again or cancel with: etcdctl alarm disarm")
-		return errors.Join(err, os.Remove(m.Path))
+		return err
 	}
 	m.Say("all old members refuse connections; start the new cluster")
 	return nil

@@ -246,3 +246,34 @@ func TestExpiredLeaseOfFrozenEtcdBlocksNoOther(t *testing.T) {
 		t.Errorf("renewals: %v", leases)
 	}
 }
+
+func TestSecondRunWithTheSameFileFails(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.must(nil, os.WriteFile(f.m.Path+".migrate-lock", nil, 0o600)) // from a killed run
+	second := f.m.Config
+	second.Stopped = func(context.Context, string) bool { return true }
+	f.intercept(func(request any) error {
+		for i := 0; i < 2 && freezes(request); i++ { // a rejected run must leave the lock in place
+			if err := Run(t.Context(), second); err == nil || !strings.Contains(err.Error(), "another latchkey migrate") || f.isFrozen() {
+				t.Errorf("got %v, or the cluster is frozen", err)
+			}
+		}
+		return nil
+	})
+	f.must(nil, f.run(t.Context(), f.Stop))
+}
+
+func TestSilentMemberIsNamed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.intercept(func(request any) error {
+		if _, ok := request.(*pb.StatusRequest); ok {
+			return status.Error(codes.Unavailable, "connection refused")
+		}
+		return nil
+	})
+	if err := f.run(t.Context(), f.Stop); err == nil || !strings.Contains(err.Error(), f.Endpoint+" does not respond") {
+		t.Errorf("got %v", err)
+	}
+}
