@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -78,7 +80,22 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 	for _, warning := range report.GetWarnings() {
 		u.note("warning: " + escape(warning))
 	}
+	u.suggestSegment(report)
 	return err
+}
+
+// suggestSegment suggests hog/ for hog if such keys exist, because writes are counted only under whole segments.
+func (u *usageRanker) suggestSegment(report *latchkeyv1.UsageReport) {
+	prefix := string(u.query.GetPrefix())
+	if u.hex || prefix == "" || strings.TrimRight(prefix, "/:") != prefix {
+		return
+	}
+	for _, row := range slices.Concat(report.GetLive().GetRows(), report.GetHistory().GetRows()) {
+		if name := string(row.GetName()); strings.HasPrefix(name, prefix+"/") || strings.HasPrefix(name, prefix+":") {
+			u.note(fmt.Sprintf("the prefix lacks its separator; try: latchkey usage %q", name[:len(prefix)+1]))
+			return
+		}
+	}
 }
 
 // fetch never hedges the scan. A concurrent request for only the writes ends it promptly if the cluster is unreachable.
