@@ -21,6 +21,8 @@ const (
 	diskCheckInterval = 250 * time.Millisecond
 	// reclaimInterval is the time between log compactions while space is short.
 	reclaimInterval = 2 * time.Second
+	// blockedReclaimInterval replaces it while the state store cannot compact, because each adds a sublevel to its L0.
+	blockedReclaimInterval = 3 * time.Minute
 )
 
 // measureSpace keeps the level of the free space current until ctx ends. The placement service acts on it.
@@ -42,7 +44,8 @@ func (n *Node) measureSpace(ctx context.Context) {
 // newBudget returns the budget for the node's temporary files.
 func (n *Node) newBudget(fs vfs.FS) *diskspace.Budget {
 	return &diskspace.Budget{
-		Usage: func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
+		Usage:   func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
+		Blocked: n.stateGate.blocked,
 		Unclaimed: func() uint64 {
 			m := n.state.Metrics()
 			return uint64(max(m.Compact.InProgressBytes, 0)) + m.Table.Local.ObsoleteSize + m.Table.Local.ZombieSize + dirSize(fs, n.dir.Temp())
@@ -65,11 +68,18 @@ func dirSize(fs vfs.FS, dir string) (size uint64) {
 func (n *Node) watchDisk(ctx context.Context) {
 	n.followers.Go(func() { periodic.Run(ctx, diskCheckInterval, func() { n.alarmOlderNodes(ctx) }) })
 	n.followers.Go(func() {
+		var reclaimed time.Time
+		var size int64
 		periodic.Run(ctx, reclaimInterval, func() {
 			alarm := slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE })
 			if !alarm && !n.space.Low() && n.space.Level() == diskspace.Enough {
 				return
 			}
+			// After a large deletion, the flush lets a blocked compaction drop the data.
+			if n.stateGate.blocked() && time.Since(reclaimed) < blockedReclaimInterval && n.router.LocalSize() >= size/4*3 {
+				return
+			}
+			reclaimed, size = time.Now(), n.router.LocalSize()
 			if err := n.reclaimLogs(ctx); err != nil && ctx.Err() == nil {
 				n.log.Warn("cannot compact the Raft log to free space; retrying", slog.Any("error", err))
 			}

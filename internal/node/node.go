@@ -78,14 +78,15 @@ type Node struct {
 	repairs    *datadir.Repairs
 	lateRepair *repair.Request
 	// manifest is the result of currentManifest before state was opened.
-	manifest string
-	state    *pebble.DB
-	mesh     *peer.Mesh
-	peerTLS  peerTLS
-	keyring  *keyring.Ring
-	guard    *bootstrap.Guard
-	tokens   auth.Tokens
-	member   *member.Member
+	manifest  string
+	state     *pebble.DB
+	stateGate *compactionGate
+	mesh      *peer.Mesh
+	peerTLS   peerTLS
+	keyring   *keyring.Ring
+	guard     *bootstrap.Guard
+	tokens    auth.Tokens
+	member    *member.Member
 	// restoration is nil without the state auto.
 	restoration *restoration.Agent
 	// cluster, replicas and router are the member's, once it has started them.

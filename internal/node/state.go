@@ -25,6 +25,8 @@ import (
 // Sizes of the state's Pebble.
 const (
 	stateMemtable = 8 << 20
+	// stateStopWrites is the number of sublevels in L0 at which Pebble blocks writes.
+	stateStopWrites = 64
 	// Blocks get one part in blockCacheShare of the memory limit, between these bounds.
 	blockCacheShare = 16
 	minBlockCache   = 4 << 20
@@ -46,14 +48,15 @@ func stateOptions(fsys vfs.FS, log pebble.Logger, memory int64) *pebble.Options 
 	options.L0CompactionThreshold = 32
 	options.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	// A sweep beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the sweep instead.
-	options.L0StopWritesThreshold = 64
+	options.L0StopWritesThreshold = stateStopWrites
 	return options
 }
 
 func (n *Node) openState(o *Options) error {
-	options := stateOptions(o.StateFS, pebbleLogger{log: o.Log, fatal: o.Fatal}, limitsOf(o.Config).Memory)
+	n.stateGate = &compactionGate{FS: o.StateFS, dir: n.dir.State(), log: n.log}
+	options := stateOptions(n.stateGate, pebbleLogger{log: o.Log, fatal: o.Fatal}, limitsOf(o.Config).Memory)
 	options.EventListener = &pebble.EventListener{
-		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged,
+		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged, CompactionEnd: n.stateGate.ended,
 	}
 	n.manifest = currentManifest(o.StateFS, n.dir.State())
 	db, err := pebble.Open(n.dir.State(), options)
@@ -64,6 +67,7 @@ func (n *Node) openState(o *Options) error {
 		return n.damage(fmt.Errorf("open with %s: %w", cmp.Or(damagedSettings(o.StateFS, n.dir.State()), n.manifest), err))
 	}
 	n.state = db
+	n.stateGate.db.Store(db)
 	return nil
 }
 

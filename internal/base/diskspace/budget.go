@@ -61,6 +61,8 @@ type Budget struct {
 	Usage func() (vfs.DiskUsage, error)
 	// Unclaimed returns the size of the temporary files that belong to no claim; may be nil.
 	Unclaimed func() uint64
+	// Blocked, if not nil, reports whether necessary work waits for space. The level is then at least Short.
+	Blocked func() bool
 
 	mu sync.Mutex
 	// claimed and written are the sums over all claims; protected by mu.

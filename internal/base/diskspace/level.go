@@ -8,7 +8,7 @@ type Level uint32
 const (
 	// Enough means that the reserve is free, apart from temporary files.
 	Enough Level = iota
-	// Short means that the node is using its reserve.
+	// Short means that the node is using its reserve, or is Budget.Blocked.
 	Short
 	// Full means that it has used half of the reserve, or three quarters with its temporary files.
 	Full
@@ -19,8 +19,11 @@ func (b *Budget) Level() Level { return Level(b.level.Load()) }
 
 // Measure updates the level. A level ends an eighth of the reserve above its threshold. Calls must not overlap.
 func (b *Budget) Measure() (Level, vfs.DiskUsage) {
-	was := b.Level()
-	if was == Enough && !b.Low() {
+	was, level := b.Level(), Enough
+	if b.Blocked != nil && b.Blocked() {
+		level = Short
+	}
+	if max(was, level) == Enough && !b.Low() {
 		b.sampled.Store(0)
 		return Enough, vfs.DiskUsage{}
 	}
@@ -29,9 +32,8 @@ func (b *Budget) Measure() (Level, vfs.DiskUsage) {
 	before = max(before, b.sampled.Swap(before))
 	u, known := b.usage()
 	temporary, reserve := max(before, b.Temporary()), Reserve(u.TotalBytes)
-	level := Enough
 	if known {
-		level = max(levelOf(u.AvailBytes, temporary, reserve), min(was, levelOf(less(u.AvailBytes, reserve/8), temporary, reserve)))
+		level = max(level, levelOf(u.AvailBytes, temporary, reserve), min(was, levelOf(less(u.AvailBytes, reserve/8), temporary, reserve)))
 	}
 	b.level.Store(uint32(level))
 	return level, u
