@@ -33,7 +33,7 @@ type spaceWatch struct {
 // withdrawal is the state of a replica that serves no requests. It is about to pause, paused, or catching up.
 type withdrawal struct {
 	paused bool
-	// drained counts the rounds for which the requests in flight have had leader.
+	// drained counts the rounds since leader last changed, in which the requests in flight could finish.
 	leader  raft.Leader
 	drained int
 	// needed counts the rounds for which the shard has needed the paused replica.

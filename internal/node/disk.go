@@ -21,7 +21,7 @@ const (
 	diskCheckInterval = 250 * time.Millisecond
 	// reclaimInterval is the time between log compactions while space is short.
 	reclaimInterval = 2 * time.Second
-	// blockedReclaimInterval replaces it while the state store cannot compact, because each adds a sublevel to its L0.
+	// blockedReclaimInterval replaces it while the state store cannot compact, because each log compaction adds a sublevel to its L0.
 	blockedReclaimInterval = 3 * time.Minute
 )
 
