@@ -117,3 +117,68 @@ def test_invalid_arguments(guarded):
     for credentials in ("a", "b"), asyncio.sleep:
         with pytest.raises(TypeError, match="credentials"):
             latchkey.AsyncClient(guarded.address, credentials=credentials)
+
+
+def test_leader_and_standby_outlast_a_late_secret(guarded, client, callback, name):
+    grants = []
+    with ThreadPoolExecutor() as pool, client:
+        work = lambda grant: (grants.append(grant), grant.wait_lost())  # noqa: E731
+        helpers = [pool.submit(client.lead, name, work, ttl=2) for _ in range(2)]
+        guarded.await_waiters(name, 1)
+        eventually(lambda: grants)
+        guarded.post("/v3/auth/user/changepw", name=name, password="new")
+        assert grants[-1].wait_lost(PATIENCE)
+        await_calls(callback, 2)
+        assert not any(helper.done() for helper in helpers)
+        callback.return_value = name, "new"
+        eventually(lambda: grants[-1].held)
+
+
+@pytest.mark.parametrize("fixed", [False, True], ids=["callback", "fixed password"])
+def test_helpers_start_during_a_late_secret(guarded, callback, name, fixed):
+    async def main():
+        login = {"user": name, "password": "old"} if fixed else {"credentials": callback}
+        async with asyncio.timeout(PATIENCE), latchkey.AsyncClient(guarded.address, **login) as client:
+            await client.leader(name)
+            guarded.post("/v3/auth/user/changepw", name=name, password="new")
+            helpers = asyncio.gather(
+                client.lead(name, lambda _: asyncio.sleep(0, "led")), anext(client.observe(name + "-empty"))
+            )
+            for _ in range(3):
+                with pytest.raises(latchkey.PermissionDenied):
+                    await client.leader(name)
+            guarded.post("/v3/auth/user/changepw", name=name, password="old")
+            assert await helpers == ["led", None]
+
+    asyncio.run(main())
+
+
+def test_callback_is_called_after_many_calls_hang(client, callback, name, hang, monkeypatch):
+    monkeypatch.setattr(_credentials, "CALL_INTERVAL", 0)
+    monkeypatch.setattr(_credentials, "PATIENCE", 0.01)
+    client.holders(name)
+    callback.side_effect = hang
+    for _ in range(6):
+        client._core.transport._token = None
+        client.holders(name)
+    eventually(lambda: callback.call_count >= 7)
+
+
+def test_accepted_login_stands_in_after_a_wrong_one(guarded, client, callback, name):
+    client.holders(name)
+    callback.return_value = name, "premature"
+    guarded.post("/v3/auth/user/changepw", name=name, password="old")
+    with pytest.raises(latchkey.PermissionDenied):
+        client.holders(name)
+    callback.side_effect = OSError
+    assert client.holders(name) == []
+
+
+def test_denied_release_is_retried(guarded, callback, name):
+    with latchkey.Client(guarded.address, user=name, password="old") as client:
+        grant = client.acquire(name, ttl=600)
+        guarded.post("/v3/auth/user/changepw", name=name, password="new")
+        with pytest.raises(latchkey.PermissionDenied):
+            grant.release()
+        guarded.post("/v3/auth/user/changepw", name=name, password="old")
+        eventually(lambda: not guarded.tokens(name))

@@ -13,7 +13,7 @@ import pytest
 from conftest import PATIENCE, Server, eventually
 
 import latchkey
-from latchkey import _connections
+from latchkey import _connections, _engine
 from latchkey._responses import ACQUIRE, RENEW, RENEW_SESSION
 
 ENTRY_LOST = 403, {"error": "latchkey: the client's queue entry was deleted or its lease ended"}
@@ -135,3 +135,25 @@ def test_tls_verifies_the_name_at_every_address(tmp_path, records, name):
             pytest.raises(latchkey.Unavailable, match="Hostname mismatch"),
         ):
             client.acquire(name)
+
+
+def test_hanging_lookup_is_repeated(server, records, name, monkeypatch):
+    resume, look_up = threading.Event(), _socket.getaddrinfo
+
+    def hang_once(*arguments):
+        monkeypatch.setattr(_socket, "getaddrinfo", look_up)
+        resume.wait()
+        return look_up(*arguments)
+
+    records.append(server.address)
+    monkeypatch.setattr(_socket, "getaddrinfo", hang_once)
+    with contextlib.ExitStack() as stack, latchkey.Client("locks.test", request_timeout=PATIENCE) as client:
+        stack.callback(resume.set)
+        assert client.holders(name) == []
+
+
+def test_warnings_continue_after_a_failing_log_filter(client, caplog, monkeypatch):
+    monkeypatch.setattr(_engine.log, "filters", [lambda record: 1 / len(record.getMessage())])
+    for text in "", "the next warning":
+        client._core.engine.warn(text)
+    eventually(lambda: "the next warning" in caplog.text)

@@ -2,21 +2,21 @@
 
 import asyncio
 import inspect
+import math
 from collections.abc import Callable
 
 from ._engine import Engine
 from ._errors import Error
 from ._lifetime import clock
-from ._workers import Workers
+from ._workers import Workers, hang_timeout
 
 Login = tuple[str, str]  # a user and a password
 Callback = Callable[[], Login]
 
 # Seconds to wait for the callback if its previous result may still be valid.
 PATIENCE = 0.25
-# A call that has not returned after so many seconds may hang, so another starts, up to a limit.
+# A call that has not returned after so many seconds may hang, so another starts.
 CALL_INTERVAL = 2.0
-MAX_CALLS = 4
 # The pause after a failed login is a share of the time since the first failure, within bounds in seconds.
 # After failures for 55% of its TTL, a holder thus still logs in before its lease ends.
 PAUSE_SHARE = 0.2
@@ -44,10 +44,14 @@ class Credentials:
     def __init__(self, engine: Engine, source: Login | Callback) -> None:
         self._engine, self._source = engine, source
         self.can_change = callable(source)
-        self._workers = Workers(engine, MAX_CALLS)
-        self._known: Login | None = None  # the callback's last result, unless the server has rejected it
+        self._workers = Workers(engine, math.inf)
+        self._accepted: Login | None = None  # the last one that worked
+        self._known: Login | None = None  # the callback's last result that the server has not rejected
         self._next: asyncio.Future[Login | Error] | None = None  # the outcome of the first call to end
         self._called = 0.0
+        self._started = self._newest = (
+            0  # the numbers of the latest call, and of the latest that has returned
+        )
         self._failing_since: float | None = None
         self.retry_at = 0.0  # the earliest time of the next login, by clock()
 
@@ -62,20 +66,26 @@ class Credentials:
         call = self._call(self._source)
         await asyncio.wait([call], timeout=PATIENCE)
         if not self._known:
-            await asyncio.wait([call])
+            await asyncio.wait([call], timeout=CALL_INTERVAL if self._accepted else None)
         if call.done() and not isinstance(outcome := call.result(), Error):
             return outcome, True
-        if self._known:
-            return self._known, False
+        if previous := self._known or self._accepted:  # a password change may have been undone
+            return previous, False
         self._back_off()
         raise Error(str(call.result()))
 
-    def accepted(self) -> None:
+    @property
+    def have_worked(self) -> bool:
+        return self._accepted is not None
+
+    def accepted(self, login: Login) -> None:
+        self._accepted = login
+        self._known = self._known or login
         self._failing_since, self.retry_at = None, 0.0
 
     def rejected(self, login: Login) -> None:
         if self._known == login:
-            self._known = None
+            self._known = None if login == self._accepted else self._accepted
         self._back_off()
 
     def close(self) -> None:
@@ -87,21 +97,25 @@ class Credentials:
         self.retry_at = now + min(max((now - self._failing_since) * PAUSE_SHARE, MIN_PAUSE), MAX_PAUSE)
 
     def _call(self, callback: Callback) -> asyncio.Future[Login | Error]:
+        number = self._started + 1
+
         def run() -> None:
             outcome = _outcome_of(callback)
-            self._engine.submit(lambda: self._returned(outcome))
+            self._engine.submit(lambda: self._returned(number, outcome))
 
-        if (
-            self._next is None or clock() > self._called + CALL_INTERVAL
-        ) and self._workers.pending < MAX_CALLS:
+        interval = hang_timeout(CALL_INTERVAL, self._started - self._newest)
+        if self._next is None or clock() > self._called + interval:
             if self._next is not None:
                 self._engine.warn("the credentials callback has not returned; calling it again")
-            self._called = clock()
+            self._called, self._started = clock(), number
             self._workers.submit(run)
         self._next = self._next or self._engine.loop.create_future()
         return self._next
 
-    def _returned(self, outcome: Login | Error) -> None:
+    def _returned(self, number: int, outcome: Login | Error) -> None:
+        if number < self._newest:
+            return  # it may have read an older secret
+        self._newest = number
         if isinstance(outcome, Error):
             self._engine.warn(str(outcome))
         else:

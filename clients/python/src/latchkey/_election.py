@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, renew_session
-from ._errors import LockLost, Unavailable
+from ._errors import Error, LockLost, PermissionDenied, Unavailable
 from ._keys import all_keys, await_change, encode, entry_key
 from ._pacing import Lease
 from ._responses import RANGE, TXN, Json
@@ -33,6 +33,13 @@ def check_election(name: str) -> str:
     if not check_name(name):
         raise ValueError("the name of an election must not be empty")
     return name
+
+
+def is_transient(error: Exception) -> bool:
+    """Report whether a candidate or an observer retries after the error."""
+    if isinstance(error, PermissionDenied):
+        return error._transient
+    return isinstance(error, LockLost | Unavailable)
 
 
 class Candidacy(Claim):
@@ -106,7 +113,11 @@ async def _read(transport: Transport, query: Json, rank: Rank = Rank.STEP) -> Js
     while True:
         try:
             return await transport.fetch(RANGE, query, rank)
-        except Unavailable:
+        except Error as error:
+            if not is_transient(error):
+                raise
+            if isinstance(error, PermissionDenied):
+                transport.engine.warn(f"logging in again: {error}")
             await asyncio.sleep(CAMPAIGN_PAUSE)
 
 

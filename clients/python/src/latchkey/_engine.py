@@ -102,8 +102,8 @@ class Engine:
 
     def _log_warnings(self) -> None:
         while True:
-            with contextlib.suppress(IndexError):
-                while True:
+            while self._warnings:
+                with contextlib.suppress(Exception):  # from the application's filter or handler
                     log.warning("%s", self._warnings.popleft())
             self._logging.release()
             if not self._warnings or not self._logging.acquire(False):

@@ -52,3 +52,5 @@ class RequestError(Error):
 
 class PermissionDenied(RequestError):
     """The login failed, or the user lacks permission for the lock."""
+
+    _transient = False  # whether a login failed after an earlier one had succeeded

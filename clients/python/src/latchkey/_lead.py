@@ -8,9 +8,8 @@ from typing import TypeVar
 
 from ._block import AsyncBlock, Block, NewClaim
 from ._core import BaseClient
-from ._election import CAMPAIGN_PAUSE
+from ._election import CAMPAIGN_PAUSE, is_transient
 from ._engine import log
-from ._errors import LockLost, Unavailable
 from ._grant import AsyncGrant, BaseGrant, Grant
 from ._interrupt import Interruption
 
@@ -54,10 +53,9 @@ async def lead_async(
 def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Exception) -> bool:
     """Report whether the error stems from a loss or an outage. The next campaign fails on a closed client."""
     if grant is None:
-        again = isinstance(error, LockLost | Unavailable)
+        again = is_transient(error)
     else:
         again = not grant._session.released and not grant._session.lifetime.inherited
     if again and not client._closed:
-        expected = isinstance(error, LockLost | Unavailable)
-        log.warning("campaigning again: %s", error, exc_info=None if expected else error)
+        log.warning("campaigning again: %s", error, exc_info=None if is_transient(error) else error)
     return again

@@ -7,12 +7,16 @@ import socket
 from typing import Any
 
 from ._flag import Flag
+from ._lifetime import clock
 from ._native import original, start_thread
+from ._workers import hang_timeout
 
 Address = tuple[int, Any]  # a family and a socket address
 
 # Seconds to wait for a lookup if the addresses of an earlier one are known.
 PATIENCE = 0.05
+# A lookup that has not returned after so many seconds may hang, so another starts.
+LOOKUP_INTERVAL = 2.0
 
 
 class Resolver:
@@ -21,7 +25,8 @@ class Resolver:
     def __init__(self, host: str, port: int) -> None:
         self._host, self._port = host.encode(), port
         self._known: list[Address] = []
-        self._lookup: Flag | None = None  # the latest one
+        self._lookup: Flag | None = None  # set when one of the latest lookups ends
+        self._unanswered, self._repeat_at = 0, 0.0
         self._failure = ""
         self._turn = 0
         self._numeric = False
@@ -45,13 +50,17 @@ class Resolver:
 
     def _start_lookup(self) -> Flag:
         if self._lookup is None or self._lookup.is_set:
-            self._lookup = lookup = Flag()
+            self._lookup, self._unanswered = Flag(), 0
+        lookup = self._lookup
+        if not self._unanswered or clock() > self._repeat_at:
+            self._unanswered += 1
+            self._repeat_at = clock() + hang_timeout(LOOKUP_INTERVAL, self._unanswered)
             try:
                 start_thread(lambda: self._look_up(lookup))
             except RuntimeError as error:
                 self._failure = str(error)
                 lookup.set()
-        return self._lookup
+        return lookup
 
     def _look_up(self, done: Flag) -> None:
         try:

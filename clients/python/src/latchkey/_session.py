@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from ._calls import Rank
 from ._claim import Claim, Tokens, renew_session
-from ._errors import Error, HoldLimitReached, LockLost, Unavailable
+from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
 from ._lifetime import SAFE_SHARE, Lifetime, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
@@ -271,11 +271,13 @@ class Session:
             await self._keep_revoking()
         except Exception as error:
             self.revoked.fail(error)
+            if isinstance(error, PermissionDenied):
+                await self._keep_revoking()
         self._forget(self)
         self.revoked.succeed(None)
 
     async def _keep_revoking(self) -> None:
-        """Spare the next holder the rest of a long TTL after an outage."""
+        """Spare the next holder the rest of a long TTL after an outage or a denial."""
         while clock() < self.lifetime.until:
             await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
             with contextlib.suppress(Error):

@@ -191,7 +191,7 @@ class Transport:
         except Error as error:
             raise self._transient(endpoint, str(error)) from None
         if response.status == 200:
-            credentials.accepted()
+            credentials.accepted(login)
             self._token = response.body["token"]
             return
         failure = self._transient(endpoint, response.message)
@@ -199,6 +199,7 @@ class Transport:
             credentials.rejected(login)
             if current:
                 denial = PermissionDenied(response.message, response.status)
+                denial._transient = credentials.have_worked
                 raise StaleLogin(denial) if credentials.can_change else denial
         raise failure
 

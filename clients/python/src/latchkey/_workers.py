@@ -11,20 +11,27 @@ from ._native import start_thread
 
 # Seconds between two attempts to start a thread in a process that is at its limit.
 START_INTERVAL = 0.1
+# The longest time for which calls that hang prevent another, in seconds.
+MAX_HANG = 30.0
 
 Job = Callable[[], None]
 # In the queue, a weak reference ends one thread.
 Stop = weakref.ref["Workers"]
 
 
+def hang_timeout(least: float, hanging: int) -> float:
+    """Return the seconds after which a call counts as hung. They grow, because each such call keeps a thread."""
+    return min(least * max(1, hanging / 4), MAX_HANG)
+
+
 class Workers:
     """Starts jobs in order on up to `limit` OS threads. Only the background thread uses it.
 
-    A thread stays until the client is closed or collected. It is then still there at the process's thread
+    One thread stays until the client is closed or collected. It is then still there at the process's thread
     limit, and gevent does not create a hub for each job.
     """
 
-    def __init__(self, engine: Engine, limit: int) -> None:
+    def __init__(self, engine: Engine, limit: float) -> None:
         self._engine, self._limit = engine, limit
         # gevent and eventlet patch the queue module, but not its C implementation.
         self._jobs: _queue.SimpleQueue[Job | Stop] = _queue.SimpleQueue()
@@ -61,10 +68,9 @@ class Workers:
     def _resize(self) -> None:
         if self._retry is not None:
             self._retry.cancel()
-        if self._closed and not self.pending:
-            for _ in range(self._threads):
-                self._jobs.put(weakref.ref(self))
-            self._threads = 0
+        while not self.pending and self._threads > (0 if self._closed else 1):
+            self._jobs.put(weakref.ref(self))
+            self._threads -= 1
         try:
             while self._threads < min(self.pending, self._limit):
                 start_thread(functools.partial(_work, self._jobs, weakref.ref(self, self._jobs.put)))
