@@ -6,6 +6,7 @@ with latchkey.Client("127.0.0.1:2379") as client:
 """
 
 from ._async import AsyncClient
+from ._candidate import AsyncCandidate, Candidate
 from ._election import Leader
 from ._errors import (
     Deadlock,
@@ -23,8 +24,10 @@ from ._request import Holder, LockOptions
 from ._sync import Client
 
 __all__ = [
+    "AsyncCandidate",
     "AsyncClient",
     "AsyncGrant",
+    "Candidate",
     "Client",
     "Deadlock",
     "Error",

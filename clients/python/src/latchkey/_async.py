@@ -5,6 +5,7 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
 from ._block import lock_call, overridable
 from ._caller import Caller
+from ._candidate import AsyncCandidate, OnChange
 from ._claim import check_name
 from ._core import BaseClient, Closed
 from ._decorate import Decorator
@@ -113,6 +114,12 @@ class AsyncClient(BaseClient):
         `value` is what observers see.
         """
         return await lead_async(self, lambda: Candidacy(name, value, ttl), function)
+
+    def elect(
+        self, name: str, value: str = "", *, ttl: float = 10.0, on_change: OnChange | None = None
+    ) -> AsyncCandidate:
+        """Like `Client.elect`. `on_change` runs on the current event loop, and may be an `async def`."""
+        return AsyncCandidate(self._core, Candidacy(name, value, ttl), on_change)
 
     async def leader(self, name: str) -> Leader | None:
         """Return the leader of an election, or None if it has no candidate."""

@@ -98,6 +98,8 @@ class Core:
         # Only the background thread changes these. Other threads read a copy.
         self.sessions: set[Session] = set()
         self._calls: set[asyncio.Task[None]] = set()
+        # Each function closes a candidate. Its flag is set after the resignation.
+        self.candidates: set[Callable[[Caller], Flag]] = set()
         self._closed = False
         _cores.add(weakref.ref(self, _cores.discard))
 
@@ -183,7 +185,10 @@ class Core:
         try:
             for task in self._calls:
                 task.cancel()
+            resignations = [close(caller) for close in self.candidates.copy()]
             await asyncio.gather(*(self._close_session(session, caller) for session in self.sessions.copy()))
+            for resigned in resignations:
+                await resigned.wait_async()
             await self.transport.close()
         finally:
             closed.set()
@@ -211,18 +216,20 @@ def _release_at_exit() -> None:
     """Release the locks of all clients, except those under which a daemon thread may still be working."""
     closing = []
     cores = [core for reference in _cores.copy() if (core := reference()) and not core.engine.inherited]
+    resignations = [close(Caller()) for core in cores for close in core.candidates.copy()]
     for core in cores:
         for session in core.sessions.copy():
             running = session.tether.caller.on_other_thread
-            if not (running and session.tokens and not session.released):
-                session.muted = running
+            # A leader resigns after its work has stopped.
+            if not ((running or session.tether.of_candidate) and session.tokens and not session.released):
+                session.muted = running and not session.tether.of_candidate
                 session.close("the process exits")
                 closing.append(session)
     for session in closing:
         session.ended.wait(session.keep_until - clock(), ThreadSleeper())
     deadline = clock() + EXIT_TIMEOUT
-    for session in closing:
-        session.revoked.wait(deadline - clock(), ThreadSleeper())
+    for released in resignations + [session.revoked for session in closing]:
+        released.wait(deadline - clock(), ThreadSleeper())
     for core in cores:
         if core.transport.events.pending:
             with core.calling(lambda transport: transport.events.close()) as flushed:

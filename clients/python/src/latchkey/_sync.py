@@ -5,6 +5,7 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack
 
 from ._block import lock_call, overridable
 from ._caller import Caller
+from ._candidate import Candidate, OnChange
 from ._claim import check_name
 from ._core import BaseClient, Closed
 from ._decorate import Decorator
@@ -66,6 +67,15 @@ class Client(BaseClient):
         calls the function again. `value` is what observers see.
         """
         return lead(self, lambda: Candidacy(name, value, ttl), function)
+
+    def elect(
+        self, name: str, value: str = "", *, ttl: float = 10.0, on_change: OnChange | None = None
+    ) -> Candidate:
+        """Campaign in the background until the candidate or the client is closed.
+
+        A separate thread calls `on_change` with the token at the start of a term, and None at its end.
+        """
+        return Candidate(self._core, Candidacy(name, value, ttl), on_change)
 
     def leader(self, name: str) -> Leader | None:
         """Return the leader of an election, or None if it has no candidate."""

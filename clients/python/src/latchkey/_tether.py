@@ -23,6 +23,7 @@ class Tether:
         self.caller = caller
         self.anchor = anchor  # the frame that cannot go on without leaving the block
         self.grant: weakref.ref[Any] | None = None
+        self.of_candidate = False  # whether a background election ends the session
         self._block = block and weakref.ref(block)
         statement = block and block._statement
         self._statement = statement if statement and statement() else None
@@ -37,7 +38,7 @@ class Tether:
         """Whether the application can no longer be expected to release the lock."""
         if self._statement is not None:
             return self._statement() is None or self.caller.loop_closed
-        if self.has_grant:
+        if self.has_grant or self.of_candidate:
             return False
         # A running caller may drop its grant on purpose, to hold the lock until it closes the client.
         return self._block() is None if self._block else self.caller.died

@@ -20,7 +20,7 @@ Stop = weakref.ref["Workers"]
 
 
 def hang_timeout(least: float, hanging: int) -> float:
-    """Return the seconds after which a call counts as hung. They grow, because each such call keeps a thread."""
+    """Return the seconds after which a call counts as hung. They grow, because each keeps a thread."""
     return min(least * max(1, hanging / 4), MAX_HANG)
 
 

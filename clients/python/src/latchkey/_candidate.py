@@ -1,0 +1,295 @@
+"""An election that runs in the background."""
+
+import asyncio
+import contextlib
+import copy
+import inspect
+import math
+from collections.abc import Callable, Iterator
+from typing import Self
+
+from ._caller import Caller
+from ._core import Core
+from ._election import CAMPAIGN_PAUSE, Candidacy, is_transient
+from ._engine import log
+from ._errors import Error
+from ._flag import Flag
+from ._lifetime import clock
+from ._session import RELEASED, Session, until_check
+from ._tether import Tether
+from ._workers import Workers
+
+OnChange = Callable[[int | None], object]
+
+# Seconds for which a resignation waits for the callback, so that the work can stop first.
+CALLBACK_TIMEOUT = 1.0
+CLOSED = "the candidate is closed"
+
+
+class BaseCandidate:
+    """Campaigns on the background thread until it is closed. `error` is the permanent error that ended it."""
+
+    def __init__(self, core: Core, claim: Candidacy, on_change: OnChange | None, caller: Caller) -> None:
+        if on_change is not None and not callable(on_change):
+            raise TypeError(f"on_change must be a function, not {type(on_change).__name__}")
+        self.name = claim.names[0]
+        self.error: Exception | None = None
+        self._core, self._engine, self._claim = core, core.engine, claim
+        self._on_change = on_change or (lambda _: None)
+        self._tether = Tether(caller)
+        self._tether.of_candidate = True
+        self._session: Session | None = None
+        self._closed = False
+        self._changed = Flag()  # replaced at each change; read it before the state
+        self._finished = Flag()
+        self._notifier: Caller | None = None  # the thread or task that runs the callback
+        self._announced: int | None = None  # the argument of the latest callback
+        self._stopped: Flag | None = None  # set when the callback has handled the end of the latest term
+
+    @property
+    def token(self) -> int | None:
+        """The fencing token, or None unless this candidate leads. Each read checks the lease clock."""
+        session = self._session
+        token = session.tokens.get(self.name) if session else None
+        return token if session and session.lifetime.remaining() and not self._closed else None
+
+    @property
+    def is_leader(self) -> bool:
+        """Turns false before the lease can have expired."""
+        return self.token is not None
+
+    def _start(self) -> None:
+        self._core.candidates.add(self._close)
+        self._engine.submit(lambda: self._engine.spawn(self._run()))
+
+    async def _run(self) -> None:
+        try:
+            while not self._closed:
+                try:
+                    await self._serve_term()
+                except Exception as error:
+                    self._handle(error)
+                if not self._closed:
+                    await asyncio.sleep(CAMPAIGN_PAUSE)
+            if self._session is not None:
+                await self._session.revoked.wait_async()
+        finally:
+            self._core.candidates.discard(self._close)
+            self._finished.set()
+
+    async def _serve_term(self) -> None:
+        with self._core.acquiring(self._claim, self._tether) as session:
+            self._session = session
+            await self._await(session.acquired)
+            session.acquired.get()
+        self._publish()
+        await self._await(session.ended)
+        self._publish()
+        if self._stopped is not None:
+            await _wait(self._stopped, CALLBACK_TIMEOUT)
+        session.close(RELEASED)
+        if session.lifetime.reason != RELEASED:
+            raise session.lost()
+
+    async def _await(self, flag: Flag) -> None:
+        while not flag.is_set:
+            await _wait(flag, until_check())
+            if self._tether.caller.loop_closed:
+                self._close(self._tether.caller)
+
+    def _handle(self, error: Exception) -> None:
+        if self._closed:
+            return
+        if is_transient(error):
+            return self._engine.warn(f"campaigning again: {error}")
+        self._engine.warn(f"no longer campaigning for {self._claim.label}: {error}")
+        self.error, self._closed = error, True
+        self._publish()
+
+    def _publish(self) -> None:
+        changed, self._changed = self._changed, Flag()
+        changed.set()
+
+    def _changes(self) -> Iterator[int | None]:
+        """Yield the callback's pending arguments. They omit a term that ended while the callback was busy."""
+        while True:
+            if self._announced is None:
+                self._stopped = stopped = Flag()
+                if (token := self.token) is None:
+                    return stopped.set()
+                self._announced = token
+                yield token
+            if self.token == self._announced:
+                return
+            self._announced = None
+            yield None
+            self._allow_resignation()
+
+    def _allow_resignation(self) -> None:
+        if self._stopped is not None:
+            self._stopped.set()
+
+    def _step_down(self, caller: Caller) -> Flag | None:
+        """Return a flag that is set after the resignation, or None if there is nothing to wait for."""
+        session = self._session
+        if session is None or not session.tokens or not session.lifetime.remaining():
+            return None
+        session.lifetime.end(RELEASED)
+        self._engine.submit(lambda: session.end(RELEASED))
+        return self._for_caller(session.revoked, caller)
+
+    def _close(self, caller: Caller) -> Flag:
+        def end() -> None:
+            if self._session is not None:
+                self._session.end(CLOSED)
+            self._publish()
+
+        self._closed = True
+        self._engine.submit(end)
+        return self._for_caller(self._finished, caller)
+
+    def _for_caller(self, flag: Flag, caller: Caller) -> Flag:
+        if self._notifier is not None and self._notifier.is_same(caller):
+            self._allow_resignation()  # the callback cannot run again before this call returns
+        return flag
+
+    @property
+    def _can_wait(self) -> bool:
+        return not self._engine.inherited and not self._engine.is_current_thread
+
+    def _check_open(self) -> None:
+        if self._engine.inherited:
+            raise Error("a child does not inherit a candidate across fork(); call elect in the child")
+        if self._closed:
+            raise copy.copy(self.error) or Error(CLOSED)
+
+    def _log_callback_failure(self) -> None:
+        log.exception("the on_change callback of election %r failed", self.name)
+
+
+class Candidate(BaseCandidate):
+    """The result of `Client.elect`. Safe for use from any thread."""
+
+    def __init__(self, core: Core, claim: Candidacy, on_change: OnChange | None) -> None:
+        if inspect.iscoroutinefunction(on_change):
+            raise TypeError("Client.elect cannot run a coroutine function; use AsyncClient.elect")
+        super().__init__(core, claim, on_change, Caller())
+        self._workers = None if on_change is None else Workers(core.engine, 1)
+        self._queued = False  # whether a call of _notify has yet to start
+        self._start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def wait_leader(self, timeout: float | None = None) -> int | None:
+        """Wait for the leadership, and return its token or None after the timeout.
+
+        If the candidate has ended, raise its `error`, or Error after `close`.
+        """
+        deadline = math.inf if timeout is None else clock() + timeout
+        while True:
+            changed = self._changed
+            self._check_open()
+            if (token := self.token) or not changed.wait(deadline - clock()):
+                return token
+
+    def step_down(self) -> None:
+        """Resign, and campaign again at the end of the queue. A standby keeps its position."""
+        if (resigned := self._step_down(Caller())) and self._can_wait:
+            resigned.wait()
+
+    def close(self) -> None:
+        """Resign or leave the queue. It is idempotent."""
+        finished = self._close(Caller())
+        if self._can_wait:
+            finished.wait()
+
+    def _publish(self) -> None:
+        if self._workers is not None:
+            if not self._queued:
+                self._queued = True
+                self._workers.submit(self._notify)
+            if self._closed:
+                self._workers.close()
+        super()._publish()
+
+    def _notify(self) -> None:
+        self._queued, self._notifier = False, Caller()
+        for token in self._changes():
+            try:
+                self._on_change(token)
+            except BaseException:
+                self._log_callback_failure()
+
+
+class AsyncCandidate(BaseCandidate):
+    """The result of `AsyncClient.elect`. It is closed when its event loop shuts down."""
+
+    def __init__(self, core: Core, claim: Candidacy, on_change: OnChange | None) -> None:
+        super().__init__(core, claim, on_change, Caller())
+        self._task = asyncio.get_running_loop().create_task(self._follow())
+        self._tether.caller = self._notifier = notifier = Caller(self._task)
+        self._task.add_done_callback(lambda _: self._close(notifier))
+        self._start()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def wait_leader(self, timeout: float | None = None) -> int | None:
+        """See `Candidate.wait_leader`."""
+        deadline = math.inf if timeout is None else clock() + timeout
+        while True:
+            changed = self._changed
+            self._check_open()
+            if (token := self.token) or clock() >= deadline:
+                return token
+            await _wait(changed, None if timeout is None else deadline - clock())
+
+    async def step_down(self) -> None:
+        """Resign, and campaign again at the end of the queue. A standby keeps its position."""
+        if resigned := self._step_down(Caller.of_task()):
+            await resigned.wait_async()
+
+    async def close(self) -> None:
+        """Resign or leave the queue. It is idempotent."""
+        finished = self._close(Caller.of_task())
+        if self._can_wait:
+            await finished.wait_async()
+
+    async def _follow(self) -> None:
+        try:
+            while True:
+                changed = self._changed
+                await self._notify()
+                if self._closed:
+                    return
+                await changed.wait_async()
+        except asyncio.CancelledError:
+            self._closed = True
+            raise
+        finally:
+            if self._closed and not self._tether.caller.loop_closed:
+                await self._notify()
+
+    async def _notify(self) -> None:
+        for token in self._changes():
+            try:
+                if inspect.isawaitable(result := self._on_change(token)):
+                    await result
+            except asyncio.CancelledError:
+                if self._task.cancelling():  # otherwise the callback has awaited the work that it cancelled
+                    raise
+            except Exception:
+                self._log_callback_failure()
+
+
+async def _wait(flag: Flag, timeout: float | None) -> None:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            await flag.wait_async()
