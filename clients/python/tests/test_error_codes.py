@@ -24,6 +24,22 @@ def test_server(server, client, name, fast_renewals):
     assert code_of(latchkey.LockLost, grant.check) == "not_holder"
 
 
+@pytest.mark.parametrize("cause", ["taken", "expired", "hold_limit", None])
+def test_cause_of_a_loss(server, client, name, fast_renewals, monkeypatch, cause):
+    monkeypatch.setattr("latchkey._session.DIAGNOSIS_TIMEOUT", PATIENCE)
+    grant = client.acquire(name, ttl=600, hold_at_most=1 if cause == "hold_limit" else None)
+    if cause == "taken":
+        server.force_release(name, grant.token)
+    elif cause == "expired":
+        server.post("/api/v1/sessions/close", session_id=grant._session.id)
+    elif cause is None:
+        grant.release()
+    assert grant._session.ended.wait(PATIENCE)
+    with pytest.raises(latchkey.LockLost) as caught:
+        grant.check()
+    assert caught.value.cause == cause
+
+
 @pytest.mark.parametrize(
     ("status", "code", "kind"),
     [

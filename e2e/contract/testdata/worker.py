@@ -4,6 +4,7 @@ It prints one line per event, and reads one command per line.
 """
 
 import asyncio
+import contextlib
 import os
 import queue
 import signal
@@ -41,7 +42,7 @@ class Printer(latchkey.Listener):
         self.report(f"released {name} {held * 1000:.0f}")
 
     def lost(self, name: str, held: float, error: latchkey.LockLost) -> None:
-        self.report(f"lost {name} {held * 1000:.0f}")
+        self.report(f"lost {name} {held * 1000:.0f} {error.cause}")
 
     def renewal_failed(self, error: latchkey.Error) -> None:
         self.report("renewal_failed")
@@ -122,14 +123,14 @@ def hold() -> None:
     grant = None
     try:
         with client.lock(
-            name,
+            [name, options["also"]] if "also" in options else name,
             ttl=float(ttl),
             client_id=identity,
             timeout=seconds("wait_ms"),
             hold_at_least=seconds("hold_at_least_ms") or 0,
             hold_at_most=seconds("hold_at_most_ms"),
         ) as grant:
-            say(f"acquired {grant.token}")
+            say(f"acquired {grant.tokens[name]}")
             threading.Thread(target=report_loss, args=(grant,), daemon=True).start()
             command = exits.get()
             leaving.set()
@@ -157,6 +158,47 @@ def lead() -> None:
         say("stopped")
 
     client.lead(name, work, value=identity, ttl=float(ttl))
+
+
+def elect() -> None:
+    def changed(token: int | None) -> None:
+        say(f"leading {token}" if token else "stopped")
+
+    with client.elect(name, identity, ttl=float(ttl), on_change=changed) as candidate:
+        while candidate.error is None:
+            with contextlib.suppress(queue.Empty):
+                match exits.get(timeout=0.1):
+                    case "ask":
+                        say(f"token {candidate.token or 0}")
+                    case "step_down":
+                        candidate.step_down()
+                    case _:
+                        return
+        raise candidate.error
+
+
+def schedule() -> None:
+    period, late, least = (seconds(option) or 0 for option in ("period_ms", "late_ms", "hold_at_least_ms"))
+
+    def now() -> float:
+        return time.time() + (seconds("skew_ms") or 0)
+
+    def run() -> None:
+        while True:
+            tick = int(now() // period) + 1
+            time.sleep(max(0, tick * period - now()))
+            with (
+                contextlib.suppress(latchkey.Error),
+                client.lock(name, ttl=float(ttl), timeout=0, hold_at_least=least) as grant,
+            ):
+                if now() - tick * period <= late:
+                    say(f"ran {tick} {grant.token}")
+                    time.sleep(0.1)
+
+    threading.Thread(target=run, daemon=True).start()
+    exits.get()
+    client.close()
+    os._exit(0)
 
 
 def fleet() -> None:
@@ -213,7 +255,8 @@ def main() -> None:
     try:
         say("ready")
         started.wait()
-        {"lock": lock, "lead": lead, "fleet": fleet, "burst": lambda: asyncio.run(burst())}[mode]()
+        modes = {"lock": lock, "lead": lead, "elect": elect, "schedule": schedule, "fleet": fleet}
+        (modes | {"burst": lambda: asyncio.run(burst())})[mode]()
     except (Thrown, KeyboardInterrupt):
         pass
     except latchkey.Error as error:

@@ -1,7 +1,7 @@
 """The exceptions of the package."""
 
 from collections.abc import Sequence
-from typing import Self
+from typing import Literal, Self
 
 
 class Error(Exception):
@@ -33,9 +33,14 @@ class Deadlock(Error):
 class LockLost(Error):
     """The lock or queue entry was released or force-released, or its lease may have expired."""
 
+    # Why a held lock was lost. It is None if the application gave the lock up.
+    cause: Literal["expired", "taken", "hold_limit"] | None = None
+
 
 class HoldLimitReached(LockLost):
     """The client gave up the lock after `hold_at_most`."""
+
+    cause = "hold_limit"
 
 
 class Unavailable(Error):

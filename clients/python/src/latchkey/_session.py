@@ -16,7 +16,7 @@ from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavai
 from ._flag import Flag, Result
 from ._lifetime import SAFE_SHARE, Lifetime, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
-from ._responses import CLOSE_SESSION, OPEN_SESSION, VALIDATE
+from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
 
@@ -28,6 +28,8 @@ MAX_RENEWAL_INTERVAL = 4.0
 CHECK_INTERVAL = 1.0
 # Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
 NOTICE_TIMEOUT = 1.0
+# Seconds for which the notice of a loss waits for its cause.
+DIAGNOSIS_TIMEOUT = 0.25
 
 TAKEN = "it was force-released, or its lease ended"
 HOLD_LIMIT = "it was held for hold_at_most"
@@ -72,6 +74,7 @@ class Session:
         self._since = clock()  # the start of the wait, and then of the hold
         self._held = 0.0  # the seconds of the hold, once it has ended
         self._loss_code: str | None = None
+        self._diagnosing = self._lease_gone = False
         self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
         self._closing = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
@@ -107,7 +110,10 @@ class Session:
             f"its lease was not renewed in time; last failure: {self._transport.last_failure}"
         )
         kind = HoldLimitReached if reason == HOLD_LIMIT else LockLost
-        return kind(f"{self.claim.label} is not held: {reason}")._with_code(self._loss_code)
+        error = kind(f"{self.claim.label} is not held: {reason}")._with_code(self._loss_code)
+        if self.lifetime.reason in (None, TAKEN):
+            error.cause = "taken" if reason == TAKEN and not self._lease_gone else "expired"
+        return error
 
     def start(self) -> None:
         if self.lifetime.remaining():
@@ -120,6 +126,8 @@ class Session:
         self._check()
 
     def _check(self) -> None:
+        if self._diagnosing:
+            return
         if self._timer is not None:
             self._timer.cancel()
         if self.lifetime.remaining() and not self._closing and self.tether.cut:
@@ -244,8 +252,7 @@ class Session:
                 else:
                     sent = await renew_session(self._transport, session_id, lease, Rank.WAITER)
             except LockLost as error:
-                self._loss_code = error.code
-                return self.end(TAKEN)
+                return await self._lose(error)
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
                 self._transport.record_failure(str(error), error.code)
@@ -255,6 +262,23 @@ class Session:
             self._renewed[name] = sent
             self.lifetime.renewed(min(self._renewed.values()), self.ttl)
             await self._await_renewal(sent)
+
+    async def _lose(self, error: LockLost) -> None:
+        """A rejected renewal does not tell a force-release from the end of the lease."""
+        if not self.lifetime.remaining():
+            return
+        self._loss_code, self._lease_gone = error.code, error.code == "session_not_found"
+        self.lifetime.end(TAKEN)
+        if self.tokens and not self._lease_gone:
+            self._diagnosing = True
+            with contextlib.suppress(TimeoutError, Error):
+                async with asyncio.timeout(DIAGNOSIS_TIMEOUT):
+                    response = await self._transport.call(
+                        RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE
+                    )
+                    self._lease_gone = response.gone
+            self._diagnosing = False
+        self._check()
 
     async def _revoke(self) -> None:
         timeout = self._transport.timeout
