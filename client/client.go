@@ -21,10 +21,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
-// Client opens sessions. It is safe for concurrent use.
+// Client acquires locks, runs elections and opens sessions. It is safe for concurrent use.
 type Client struct {
 	etcd  *clientv3.Client
 	conns *connections
+	// closeEtcd is set if the client comes from Dial.
+	closeEtcd bool
+	// ttl is the default for the sessions that the client opens by itself.
+	ttl time.Duration
 	// transport has the lock streams to the endpoints.
 	transport *callstream.Transport
 	clock     clock
@@ -45,7 +49,7 @@ type Client struct {
 	markClosed context.CancelCauseFunc
 
 	mu sync.Mutex
-	// sessions are the sessions that have not ended. None is added after open has ended. Protected by mu.
+	// sessions are the sessions that have not ended or are being revoked. None is added after open has ended. Protected by mu.
 	sessions map[*Session]struct{}
 }
 
@@ -57,14 +61,17 @@ func New(etcd *clientv3.Client) *Client {
 	conns := connectionsOf(etcd)
 	return &Client{
 		etcd: etcd, conns: conns, transport: conns.streams, clock: conns.suspend.clock, attemptTime: attemptTime, auditInterval: auditInterval,
-		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed,
+		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed, ttl: DefaultTTL,
 	}
 }
 
 // Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
-// Close also closes the connections of NewRouting, but not etcd.
+// Close also closes the connections of Dial and NewRouting, but not an etcd client that was passed in.
 func (c *Client) Close(ctx context.Context) error {
 	c.markClosed(ErrClosed)
+	if c.closeEtcd {
+		defer func() { _ = c.etcd.Close() }() // fails only if it is closed
+	}
 	if l := c.listener.Load(); l != nil {
 		defer l.flush()
 	}
@@ -99,11 +106,20 @@ func (c *Client) adopt(s *Session) bool {
 	stop := context.AfterFunc(c.conns.alive, func() { s.life.end(ErrClosed) })
 	context.AfterFunc(s.life, func() {
 		stop()
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.sessions, s)
+		s.mu.Lock()
+		revoking := s.closed
+		s.mu.Unlock()
+		if !revoking {
+			c.forget(s)
+		}
 	})
 	return true
+}
+
+func (c *Client) forget(s *Session) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.sessions, s)
 }
 
 // within returns a context that also ends when the client or etcd is closed.

@@ -137,6 +137,9 @@ func (g *Grant) release(ctx context.Context, cause error) error {
 	if g.reportEnd != nil {
 		(*g.reportEnd)() // before the event of the caller's next acquire
 	}
+	if g.s.single {
+		return g.s.closeNow(ctx)
+	}
 	err := g.s.c.removeBy(ctx, g.key, g.token, g.s.cleanupDeadline())
 	g.free(err != nil)
 	return err
@@ -152,5 +155,7 @@ func (g *Grant) watch() {
 // taken ends a grant whose key has been deleted.
 func (g *Grant) taken() {
 	g.end(ErrTaken)
-	g.free(false)
+	if g.free(false); g.s.single {
+		g.s.discard()
+	}
 }

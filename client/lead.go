@@ -6,8 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/latchkey-db/latchkey/fence"
 )
 
@@ -24,6 +22,14 @@ import (
 //     or else the cause of ctx.
 //   - The client is closed, or a request fails permanently, for example without a permission.
 func (c *Client) Lead(ctx context.Context, election, value string, ttl time.Duration, work func(context.Context, fence.Token) error) error {
+	return c.lead(ctx, election, value, ttl, func(g *Grant) error {
+		leading, cancel := g.joined(ctx)
+		defer cancel()
+		return work(leading, g.Token())
+	})
+}
+
+func (c *Client) lead(ctx context.Context, election, value string, ttl time.Duration, work func(*Grant) error) error {
 	if election == "" {
 		return errEmptyName
 	}
@@ -42,19 +48,17 @@ func (c *Client) Lead(ctx context.Context, election, value string, ttl time.Dura
 }
 
 // term campaigns once, runs work and closes the session. It reports whether to campaign again.
-func (s *Session) term(ctx context.Context, election, value string, work func(context.Context, fence.Token) error) (again bool, _ error) {
+func (s *Session) term(ctx context.Context, election, value string, work func(*Grant) error) (again bool, _ error) {
 	defer func() { _ = s.Close(ctx) }() // after an error, the lease expires
 	g, err := s.Campaign(ctx, election, value)
 	if err == nil {
-		leading, cancel := g.joined(ctx)
-		defer cancel()
-		err = work(leading, g.Token())
+		err = work(g)
 		if g.Lost() == nil {
 			return false, cmp.Or(err, context.Cause(ctx))
 		}
 		err = g.Lost()
 	}
-	return errors.Is(err, ErrExpired) || errors.Is(err, ErrTaken) || errors.Is(err, rpctypes.ErrLeaseNotFound), err
+	return leaseEnded(err) || errors.Is(err, ErrTaken), err
 }
 
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx.

@@ -26,14 +26,17 @@ func (c *Client) SetListener(listen func(Event)) {
 		c.listener.Store(nil)
 		return
 	}
-	c.listener.Store(&listener{listen: func(e Event) {
-		defer func() {
-			if p := recover(); p != nil {
-				c.etcd.GetLogger().Sugar().Errorw("the lock client's listener panicked", "panic", p)
-			}
-		}()
-		listen(e)
-	}})
+	c.listener.Store(&listener{listen: func(e Event) { c.callBack("listener", func() { listen(e) }) }})
+}
+
+// callBack runs application code, and logs a panic instead of passing it on.
+func (c *Client) callBack(what string, fn func()) {
+	defer func() {
+		if p := recover(); p != nil {
+			c.etcd.GetLogger().Sugar().Errorw("the lock client's "+what+" panicked", "panic", p)
+		}
+	}()
+	fn()
 }
 
 // listener queues events for a callback. It has a goroutine only while events are waiting.

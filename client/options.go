@@ -1,6 +1,9 @@
 package client
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // Option configures Acquire and TryAcquire.
 type Option func(*options)
@@ -11,6 +14,7 @@ type options struct {
 	metadata    string
 	client      string
 	hold        holdTimes
+	ttl         time.Duration
 }
 
 // Shared requests the lock in shared (read) mode. Shared holders hold it together, but never overtake
@@ -33,6 +37,10 @@ func As(client string) Option { return func(o *options) { o.client = client } }
 
 // Metadata stores text with the queue entry. Anyone who can inspect the lock can read it.
 func Metadata(s string) Option { return func(o *options) { o.metadata = s } }
+
+// TTL sets the TTL of the session that a Client's Do or Acquire opens. Zero selects the client's TTL. The methods of a
+// Session ignore it.
+func TTL(d time.Duration) Option { return func(o *options) { o.ttl = d } }
 
 func newOptions(opts []Option) (options, error) {
 	if len(opts) == 0 {

@@ -22,6 +22,8 @@ type Session struct {
 	c   *Client
 	id  clientv3.LeaseID
 	ttl time.Duration
+	// single is set before the first acquire if the session ends with its only grant.
+	single bool
 	// life ends before the lease can have ended.
 	life *lifetime
 	// leader is the member that leads the lease's shard, if a routing client knows it.
@@ -98,6 +100,7 @@ func (s *Session) closeNow(ctx context.Context) error {
 }
 
 func (s *Session) revoke(ctx context.Context) error {
+	defer s.c.forget(s)
 	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
 	leases := (&request{c: s.c}).leases()

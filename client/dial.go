@@ -1,0 +1,49 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// DefaultTTL is the TTL of the sessions that a Client opens by itself, unless Config.TTL or the call sets another.
+const DefaultTTL = 10 * time.Second
+
+// Config configures Dial. Only Endpoints is required.
+type Config struct {
+	// Endpoints has the address or URL of every node.
+	Endpoints []string
+	// TLS enables TLS, except for endpoints that start with http://.
+	TLS *tls.Config
+	// Credentials returns the user and password for each login. See WithCredentials.
+	Credentials func(context.Context) (user, password string, err error)
+	// TTL replaces DefaultTTL.
+	TTL time.Duration
+}
+
+// Dial returns a client with its own connections, which Close closes. It does not wait for the cluster. It uses
+// WithAddressRotation; for other settings, use New.
+func Dial(config Config) (*Client, error) {
+	ttl := cmp.Or(config.TTL, DefaultTTL)
+	if len(config.Endpoints) == 0 || ttl < MinTTL {
+		return nil, fmt.Errorf("%w: Dial needs an endpoint and a TTL of at least %v", ErrOption, MinTTL)
+	}
+	settings := WithAddressRotation(clientv3.Config{Endpoints: config.Endpoints, TLS: config.TLS})
+	if config.Credentials != nil {
+		settings = WithCredentials(settings, config.Credentials)
+	}
+	etcd, err := clientv3.New(settings)
+	if err != nil {
+		return nil, fmt.Errorf("client: %w", err)
+	}
+	c := New(etcd)
+	c.ttl, c.closeEtcd = ttl, true
+	return c, nil
+}
+
+// Etcd returns the underlying etcd client, for example for fenced writes.
+func (c *Client) Etcd() *clientv3.Client { return c.etcd }

@@ -1,0 +1,91 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-db/latchkey/fence"
+)
+
+// Do acquires a lock as Acquire does, runs work once, and releases the lock, even after a panic. The context of work
+// ends with ctx or with the grant.
+//
+// Do returns the error of work. If the grant ended before work returned, the error also matches that of Grant.Lost.
+func (c *Client) Do(ctx context.Context, name string, work func(context.Context, fence.Token) error, opts ...Option) error {
+	g, err := c.Acquire(ctx, name, opts...)
+	if err != nil {
+		return err
+	}
+	return g.do(ctx, work)
+}
+
+// TryDo is like Do, but returns ErrNotAcquired instead of waiting in the queue.
+func (c *Client) TryDo(ctx context.Context, name string, work func(context.Context, fence.Token) error, opts ...Option) error {
+	g, err := c.TryAcquire(ctx, name, opts...)
+	if err != nil {
+		return err
+	}
+	return g.do(ctx, work)
+}
+
+func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) error) error {
+	defer func() { _ = g.Release(ctx) }() // after an error, the lease expires
+	holding, cancel := g.joined(ctx)
+	defer cancel()
+	err := work(holding, g.Token())
+	if lost := g.Lost(); lost != nil && !errors.Is(err, lost) {
+		return errors.Join(lost, err)
+	}
+	return err
+}
+
+// Acquire is like Session.Acquire on a new session that ends with the grant. If that session expires during the wait,
+// Acquire queues again with another. While the cluster is unavailable, it retries until ctx ends.
+func (c *Client) Acquire(ctx context.Context, name string, opts ...Option) (*Grant, error) {
+	return c.acquire(ctx, name, true, opts)
+}
+
+// TryAcquire is like Acquire, but returns ErrNotAcquired instead of waiting in the queue.
+func (c *Client) TryAcquire(ctx context.Context, name string, opts ...Option) (*Grant, error) {
+	return c.acquire(ctx, name, false, opts)
+}
+
+func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Option) (*Grant, error) {
+	o, err := newOptions(opts)
+	if err != nil {
+		return nil, err
+	}
+	if name == "" {
+		return nil, errEmptyName
+	}
+	for {
+		s, err := c.openFor(ctx, cmp.Or(o.ttl, c.ttl), name, wait)
+		if err != nil {
+			return nil, cmp.Or(context.Cause(ctx), err)
+		}
+		s.single = true
+		g, err := s.acquire(ctx, name, wait, opts)
+		if err == nil {
+			return g, nil
+		}
+		if s.discard(); !leaseEnded(err) {
+			return nil, err
+		}
+		if err := sleep(ctx, retryPause); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// leaseEnded reports whether a call that failed with err may succeed on a new session.
+func leaseEnded(err error) bool {
+	return errors.Is(err, ErrExpired) || errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound)
+}
+
+// discard closes a session that has no grant, in the background. After an error, the lease expires.
+func (s *Session) discard() {
+	go func() { _ = s.closeNow(context.Background()) }() // ends by cleanupDeadline
+}
