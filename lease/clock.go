@@ -3,6 +3,8 @@ package lease
 import (
 	"math"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 const (
@@ -144,7 +146,7 @@ func (c *Clock) inherit(r Record) {
 		t.checkpointed()
 	}
 	t.set(timerInherited)
-	t.at[slotAge] = min(t.deadline/2, t.ttl()/inheritedPart, inheritedSilence)
+	t.at[slotAge] = min(t.deadline/2, t.ttl()/inheritedPart, inheritedSilence, t.checkpointInterval())
 	c.schedule(pos)
 }
 
@@ -303,7 +305,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 			c.ages.remove(t)
 			continue
 		}
-		next := remaining / 2
+		next := max(remaining/2, remaining-t.checkpointInterval())
 		if t.is(timerInherited) {
 			next = max(next, remaining-c.time/2)
 		}
@@ -370,7 +372,9 @@ func (c *Clock) find(id int64) (pos uint32, t *timer) {
 func (c *Clock) add(id, ttl int64) (pos uint32, t *timer) {
 	c.Remove(id)
 	t = c.timers.put(id)
-	*t = newTimer(ttl)
+	if *t = newTimer(ttl); keys.IsCountdown(id) {
+		t.set(timerCountdown)
+	}
 	return c.timers.n - 1, t
 }
 

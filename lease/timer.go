@@ -28,7 +28,7 @@ const (
 	// ttlBits fit the seconds of the longest duration, so that no TTL is shortened.
 	ttlBits   = 34
 	ttlMask   = 1<<ttlBits - 1
-	markShift = ttlBits + 4
+	markShift = ttlBits + 5
 )
 
 type timerFlag uint64
@@ -42,6 +42,8 @@ const (
 	timerInherited
 	// timerRenewed says that the lease was granted or renewed in this term, and not checkpointed since.
 	timerRenewed
+	// timerCountdown is keys.IsCountdown of the lease.
+	timerCountdown
 )
 
 // newTimer returns a timer that is in no queue. ttl is in seconds.
@@ -62,7 +64,7 @@ func (t *timer) ttl() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// mark counts the checkpoints. It wraps after 2^26 of them, which take months; it must differ only during one renewal.
+// mark counts the checkpoints. It wraps after 2^25 of them, which take months; it must differ only during one renewal.
 func (t *timer) mark() uint32 { return uint32(t.packed >> markShift) }
 
 // checkpointed notes that a remainder was handed out for the log.
@@ -76,7 +78,18 @@ func (t *timer) checkpointed() {
 // moment without refiling the timer.
 func (t *timer) nextCheckpoint() time.Duration {
 	if t.is(timerRenewed) {
-		return t.deadline - t.ttl()/2
+		return t.deadline - max(t.ttl()/2, t.ttl()-t.checkpointInterval())
 	}
 	return t.at[slotAge]
+}
+
+// countdownCheckpoints is how often a long countdown is checkpointed. A leader change prolongs it by at most one interval.
+const countdownCheckpoints = 64
+
+// checkpointInterval returns the longest time between two checkpoints of an idle lease.
+func (t *timer) checkpointInterval() time.Duration {
+	if t.is(timerCountdown) {
+		return max(t.ttl()/countdownCheckpoints, time.Second)
+	}
+	return t.ttl()
 }

@@ -45,3 +45,19 @@ func DelayedLease(delay int64) (id int64, ok bool) {
 	at := mix(uint64(delay))
 	return LeaseAt(at &^ 1), at&1 == 1
 }
+
+// countdownMark is the lowest byte of a countdown's position. It is even, so a countdown is no lock-delay lease.
+const countdownMark = 0xc4
+
+// IsCountdown reports whether an ID marks a lease that is meant to expire on time, like that of a minimum hold.
+// The server draws no other negative IDs. The mark is part of the data format.
+func IsCountdown(id int64) bool { return id < 0 && byte(mix(uint64(id))) == countdownMark }
+
+// CountdownNear returns a countdown's ID whose position is close to that of lease id.
+func CountdownNear(id int64) int64 {
+	for at := mix(uint64(id))&^0xff | countdownMark; ; at += 0x100 {
+		if near := LeaseAt(at); near < 0 {
+			return near
+		}
+	}
+}
