@@ -73,6 +73,8 @@ type Config struct {
 	Stranded func(ctx context.Context, shard uint64) bool
 	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token. It may be nil.
 	TokenFloor func() int64
+	// KeepsMinimums reports whether all nodes support a lock's minimum hold. If it is nil, they do.
+	KeepsMinimums func() bool
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
 	// Delivery paces event streams. If it is nil, the server adds its own to Budgets.

@@ -144,6 +144,7 @@ func (s *locksService) acquired(
 	if late, ok := errors.AsType[*lock.NotGrantedError](err); ok {
 		resp := &latchkeyv1.AcquireResponse{
 			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.entryMessages(late.Queue.Holders()), Revision: late.Queue.Revision,
+			MinimumHold: late.Queue.Minimum != nil,
 		}
 		resp.DelayedMs, resp.DelayedToken, err = s.delay(ctx, &late.Queue)
 		return resp, err
@@ -159,13 +160,18 @@ func (s *locksService) acquired(
 	return resp, nil
 }
 
-// delay returns the remaining time and the token of a queue's lock delay, or zeros.
+// delay returns the remaining time and the token of a former holder's lock delay and minimum hold, or zeros.
 func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int64, err error) {
-	if q.Delayed == nil {
-		return 0, 0, nil
+	for _, p := range []*lock.Place{q.Delayed, q.Minimum} {
+		if p != nil {
+			left, err := s.locks.Remaining(ctx, *p)
+			if err != nil {
+				return 0, 0, err
+			}
+			ms, token = max(ms, max(left, time.Second).Milliseconds()), p.Token
+		}
 	}
-	left, err := s.locks.Remaining(ctx, *q.Delayed)
-	return max(left, time.Second).Milliseconds(), q.Delayed.Token, err
+	return ms, token, nil
 }
 
 // lockRequestOf converts an acquire request to the form of package lock.
@@ -177,7 +183,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
-		SkipRenewal: r.GetSkipRenewal(), HoldersOnly: true,
+		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(), HoldersOnly: true,
 	}
 	var ok bool
 	if req.Mode, ok = modeNames[r.GetMode()]; !ok {
@@ -231,6 +237,7 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		}
 		l := &latchkeyv1.Lock{
 			LockKey: q.Name, Revision: q.Revision, Holders: s.entryMessages(q.Holders()), Waiters: s.entryMessages(q.Waiters()),
+			MinimumHold: q.Minimum != nil,
 		}
 		if l.DelayedMs, l.DelayedToken, err = s.delay(ctx, q); err != nil {
 			return nil, err
@@ -241,6 +248,10 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 			g.Go(func() error {
 				left, err := s.locks.Remaining(ctx, h.Place)
 				l.Holders[i].RemainingMs = left.Milliseconds()
+				if hold, ok := h.HoldKey(); ok && err == nil {
+					left, err = s.locks.Remaining(ctx, hold)
+					l.Holders[i].MinimumRemainingMs = left.Milliseconds()
+				}
 				return err
 			})
 		}
@@ -266,8 +277,8 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		resp := &latchkeyv1.ListResponse{Cursor: base64.RawURLEncoding.EncodeToString([]byte(page.Cursor)), Revision: page.Revision}
 		for _, l := range page.Locks {
 			summary := &latchkeyv1.LockSummary{LockKey: utf8Text(l.Name), Holders: s.entryMessages(l.Holders), Waiters: int32(l.Waiters)}
-			if l.Delayed != nil {
-				summary.DelayedToken = l.Delayed.Token
+			if p := cmp.Or(l.Delayed, l.Minimum); p != nil {
+				summary.DelayedToken, summary.MinimumHold = p.Token, l.Minimum != nil
 			}
 			resp.Locks = append(resp.Locks, summary)
 		}

@@ -23,7 +23,7 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 		return http.StatusConflict, notAcquiredJSON{
 			Code: codeNotAcquired, LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
 			Holders: lockjson.PlacesOf(resp.GetHolders()), Revision: resp.GetRevision(),
-			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(),
+			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(), MinimumHold: resp.GetMinimumHold(),
 		}, nil
 	}
 	response := acquiredJSON{Acquired: true, Revision: resp.GetRevision()}

@@ -12,20 +12,22 @@ import (
 // ID in hex as etcdctl prints it, because some JSON parsers lack 64-bit integers.
 
 type acquireJSON struct {
-	LockKey      string   `json:"lock_key"`
-	Keys         []string `json:"keys"`
-	ClientID     string   `json:"client_id"`
-	RequestID    string   `json:"request_id"`
-	LeaseTimeMS  int64    `json:"lease_time_ms"`
-	SessionID    string   `json:"session_id"`
-	BlockTimeMS  int64    `json:"block_time_ms"`
-	Mode         string   `json:"mode"`
-	Permits      int32    `json:"permits"`
-	Of           int32    `json:"of"`
-	LockDelayMS  int64    `json:"lock_delay_ms"`
-	Metadata     string   `json:"metadata"`
-	KeepPosition bool     `json:"keep_position"`
-	SkipRenewal  bool     `json:"skip_renewal"`
+	LockKey       string   `json:"lock_key"`
+	Keys          []string `json:"keys"`
+	ClientID      string   `json:"client_id"`
+	RequestID     string   `json:"request_id"`
+	LeaseTimeMS   int64    `json:"lease_time_ms"`
+	SessionID     string   `json:"session_id"`
+	BlockTimeMS   int64    `json:"block_time_ms"`
+	Mode          string   `json:"mode"`
+	Permits       int32    `json:"permits"`
+	Of            int32    `json:"of"`
+	LockDelayMS   int64    `json:"lock_delay_ms"`
+	Metadata      string   `json:"metadata"`
+	KeepPosition  bool     `json:"keep_position"`
+	SkipRenewal   bool     `json:"skip_renewal"`
+	HoldAtLeastMS int64    `json:"hold_at_least_ms"`
+	DeferMinimum  bool     `json:"defer_minimum"`
 }
 
 type grantJSON struct {
@@ -37,6 +39,7 @@ type grantJSON struct {
 	ExpiresAtEpochMS int64  `json:"expires_at_epoch_ms"`
 	Holds            int32  `json:"holds"`
 	RequestID        string `json:"request_id"`
+	HoldAtLeastMS    int64  `json:"hold_at_least_ms,omitempty"`
 }
 
 // acquiredJSON is the response to a successful acquire. It embeds the grant of a single lock, or lists those of several.
@@ -58,6 +61,7 @@ type notAcquiredJSON struct {
 	Revision     int64            `json:"revision"`
 	DelayedMS    int64            `json:"delayed_ms,omitempty"`
 	DelayedToken int64            `json:"delayed_token,omitempty"`
+	MinimumHold  bool             `json:"minimum_hold,omitempty"`
 }
 
 type renewJSON struct {
@@ -154,7 +158,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 	m := &latchkeyv1.AcquireRequest{
 		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
-		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal,
+		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal, HoldAtLeastMs: r.HoldAtLeastMS, DeferMinimum: r.DeferMinimum,
 	}
 	var ok bool
 	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // also accept the enum's name, which protojson writes
@@ -185,6 +189,7 @@ func grantOf(g *latchkeyv1.Grant) grantJSON {
 	return grantJSON{
 		LockKey: g.GetLockKey(), ClientID: g.GetClientId(), FencingToken: g.GetFencingToken(), SessionID: lockjson.SessionName(g.GetSessionId()),
 		LeaseTimeMS: g.GetLeaseTimeMs(), ExpiresAtEpochMS: g.GetExpiresAtEpochMs(), Holds: g.GetHolds(), RequestID: g.GetRequestId(),
+		HoldAtLeastMS: g.GetHoldAtLeastMs(),
 	}
 }
 

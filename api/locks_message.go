@@ -41,7 +41,7 @@ var errMode = &lock.FieldError{Field: "mode", Reason: "is neither exclusive nor 
 func grantMessage(g *lock.Grant) *latchkeyv1.Grant {
 	return &latchkeyv1.Grant{
 		LockKey: g.Name, ClientId: g.Client, FencingToken: g.Token, SessionId: g.Lease, LeaseTimeMs: g.TTL.Milliseconds(),
-		ExpiresAtEpochMs: int64(g.Expires), Holds: int32(g.Holds), RequestId: g.Request,
+		ExpiresAtEpochMs: int64(g.Expires), Holds: int32(g.Holds), RequestId: g.Request, HoldAtLeastMs: g.Minimum.Milliseconds(),
 	}
 }
 

@@ -80,6 +80,7 @@ func (s *Server) services() *services {
 	s.locks = lock.New(lock.Config{
 		Backend: contract.LockBackend{Store: below, Node: below, Host: below},
 		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues, TokenFloor: c.TokenFloor,
+		KeepsMinimums: c.KeepsMinimums,
 		Local: func(key []byte) bool {
 			_, local := b.Store.BatchShard(key)
 			return local

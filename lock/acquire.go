@@ -26,6 +26,8 @@ type Grant struct {
 	Revision int64
 	// Request identifies this hold for Release. It is the request's ID, or a generated one.
 	Request string
+	// Minimum is the minimum hold that this grant has started, or 0.
+	Minimum time.Duration
 }
 
 // NotGrantedError reports that a lock was not acquired in time.
@@ -68,6 +70,9 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 	if err := r.check(names); err != nil {
 		return nil, err
 	}
+	if r.Minimum > 0 && !s.keepsMinimums() {
+		return nil, &FieldError{"hold_at_least_ms", "is not supported by every node; upgrade all nodes and finalize the upgrade"}
+	}
 	if r.Session != 0 && r.TTL > 0 {
 		if err := s.checkSession(ctx, r.Session, r.TTL); err != nil {
 			return nil, err
@@ -82,9 +87,13 @@ func (a *attempt) run(ctx context.Context, names []string) ([]*Grant, error) {
 		defer a.limit.Release()
 	}
 	grants, err := a.acquireFresh(ctx, names)
+	if err == nil && a.r.Minimum > 0 && !a.r.DeferMinimum {
+		err = a.startMinimums(ctx, grants)
+	}
 	if err == nil {
 		return grants, nil
 	}
+	a.s.dropOrphanOf(ctx, err)
 	failed := a.cancel(ctx, err)
 	switch {
 	case failed != nil && isRefusal(err):

@@ -81,7 +81,7 @@ func (t *ticket) withdraw(ctx context.Context) error {
 		e, _, err := t.s.load(ctx, t.key)
 		return e, err
 	}
-	return t.s.update(ctx, t.entry, load, func(found *Standing) (*lockcmd.Command, error) {
+	err := t.s.update(ctx, t.entry, load, func(found *Standing) (*lockcmd.Command, error) {
 		if found == nil {
 			if t.entry == nil || !t.entry.Own {
 				return nil, nil
@@ -91,6 +91,10 @@ func (t *ticket) withdraw(ctx context.Context) error {
 		}
 		return found.without(t.request, t.id, t.leaving), nil
 	})
+	if err != nil || t.holdKey == "" {
+		return err
+	}
+	return t.s.dropOrphan(ctx, t.holdKey)
 }
 
 // without returns the command that removes an attempt from the entry, or nil if e is nil or does not list it.

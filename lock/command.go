@@ -17,25 +17,41 @@ func (e *Standing) putCommand() *lockcmd.Command {
 	return &lockcmd.Command{Key: key, ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Value: e.Value(), Lease: e.Lease}}}
 }
 
-// deleteCommand deletes the entry and its lock-delay key, and ends the leases that were created for them.
+// deleteCommand deletes the entry, its lock-delay key and a reserved hold key, and ends the leases that were created for them.
 func (e *Standing) deleteCommand() *lockcmd.Command {
 	key := []byte(e.Key)
 	c := &lockcmd.Command{Key: key, ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Delete: true}}}
 	if e.Guard != nil {
 		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Delete: true})
 	}
-	if e.Own || e.Guards {
+	if e.reserves() {
+		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Minimum.Key), Delete: true})
+	}
+	if e.Own || e.Guards && !isReserved(e.Place) { // a reserved key may be on a session
 		c.Revokes = e.leaseIDs()
 	}
 	return c
 }
 
-// holdsCommand stores the entry, or deletes it if it has no hold left.
-func (e *Standing) holdsCommand() *lockcmd.Command {
-	if len(e.Calls) == 0 {
-		return e.deleteCommand()
+// liftCommand is deleteCommand, but also ends a minimum hold that has started.
+func (e *Standing) liftCommand() *lockcmd.Command {
+	c := e.deleteCommand()
+	if hold, ok := e.HoldKey(); ok {
+		c.Ops, c.Revokes = append(c.Ops, &lockcmd.Op{Key: []byte(hold.Key), Delete: true}), append(c.Revokes, hold.Lease)
 	}
-	return e.putCommand()
+	return c
+}
+
+// holdsCommand stores the entry after a cancellation, or deletes it if it has no hold left.
+func (e *Standing) holdsCommand() *lockcmd.Command {
+	switch {
+	case len(e.Calls) > 0:
+		return e.putCommand()
+	case len(e.Released) > 0:
+		return e.deleteCommand()
+	default:
+		return e.liftCommand() // no attempt has returned a grant
+	}
 }
 
 // resizeCommand stores the entry, and restarts its leases with the entry's TTL and delay.
@@ -66,6 +82,9 @@ func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
 	if e.Guard != nil {
 		value := Entry{Mode: Exclusive, Guards: true}
 		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Value: value.Value(), Lease: e.Guard.Lease})
+	}
+	if e.reserves() {
+		c.Ops = append(c.Ops, e.reservation())
 	}
 	return c
 }

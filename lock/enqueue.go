@@ -20,6 +20,8 @@ type ticket struct {
 	name, prefix string
 	// key is the key of the queue entry. For a request without client and session it is set by create.
 	key string
+	// holdKey is the hold key of the entry that the ticket last tried to write, if it has one.
+	holdKey string
 	// found is the client's existing entry, if one was read. check is the condition for a new entry.
 	found *Standing
 	check *lockcmd.Check
@@ -108,10 +110,11 @@ func (t *ticket) examine(x *index) error {
 		}
 		return x.refusal(t.name, x.ahead(t.found.Place), t.r.HoldersOnly)
 	}
-	if !x.admits(t.r.kind()) {
+	taken, ok := x.queue.Admits(t.r.kind())
+	if !ok {
 		return x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
 	}
-	t.check = t.admission(x.rev, x.permits)
+	t.check = t.admission(x.rev, taken)
 	return nil
 }
 
@@ -278,7 +281,10 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 		e.Key = t.key
 		c = e.grantCommand(lease)
 	}
-	c.Check = t.check
+	if c.Check = t.check; r.Minimum > 0 {
+		e.reserve(c)
+		t.holdKey = e.Minimum.Key
+	}
 	return e, c, nil
 }
 
@@ -299,10 +305,16 @@ func (t *ticket) mayJoin() error {
 	case reenters && len(calls) >= MaxHolds:
 		return ErrTooManyHolds
 	case r.Delay > 0 && e.Guard == nil:
-		return &FieldError{"lock_delay_ms", "cannot be added to a lock that the client requested without it; release the lock first"}
+		return cannotAdd("lock_delay_ms")
+	case r.Minimum > 0 && e.Minimum == nil:
+		return cannotAdd("hold_at_least_ms")
 	default:
 		return nil
 	}
+}
+
+func cannotAdd(field string) error {
+	return &FieldError{field, "cannot be added to a lock that the client requested without it; release the lock first"}
 }
 
 // join returns the entry that was found with the attempt listed, and the command that stores it. A new
@@ -315,6 +327,9 @@ func (t *ticket) join() (*Standing, *lockcmd.Command, error) {
 		return nil, nil, err
 	}
 	e := *t.found
+	if e.Minimum != nil {
+		t.holdKey = e.Minimum.Key
+	}
 	reenters, movable := callIndex(e.Calls, t.request) < 0, parked(e.Calls)
 	if reenters && t.r.Metadata != "" {
 		e.Metadata = t.r.Metadata

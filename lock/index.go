@@ -18,20 +18,11 @@ type index struct {
 	rev int64
 	// queue decides which entries hold the lock.
 	queue *queue.Queue
-	// byKey has all keys of the queue. Each is also in entries, or in delayKeys if it is a lock-delay key.
+	// byKey has all keys of the queue. Each is also in entries, or in delayKeys if it is a lock-delay key or hold key.
 	byKey              map[string]*Standing
 	entries, delayKeys *btree.BTreeG[*Standing]
-	// kinds counts the entries of each kind, and permits is the sum of their permits.
-	kinds   map[entryKind]int
-	permits int
 	// holders caches the result of allHolders, and is nil after a holder has changed.
 	holders []Standing
-}
-
-// entryKind is equal for entries that can hold a lock together.
-type entryKind struct {
-	mode Mode
-	of   int
 }
 
 func inQueueOrder(a, b *Standing) bool {
@@ -42,7 +33,7 @@ func inQueueOrder(a, b *Standing) bool {
 func newIndex(kvs []*mvccpb.KeyValue) *index {
 	options := btree.Options{NoLocks: true}
 	x := &index{
-		queue: queue.New(nil), byKey: make(map[string]*Standing, len(kvs)), kinds: make(map[entryKind]int),
+		queue: queue.New(nil), byKey: make(map[string]*Standing, len(kvs)),
 		entries: btree.NewBTreeGOptions(inQueueOrder, options), delayKeys: btree.NewBTreeGOptions(inQueueOrder, options),
 	}
 	for _, kv := range kvs {
@@ -73,7 +64,6 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 		x.delayKeys.Set(e)
 	} else {
 		x.entries.Set(e)
-		x.count(e, 1)
 	}
 	x.advance()
 	return true
@@ -89,7 +79,6 @@ func (x *index) remove(key string) bool {
 		x.delayKeys.Delete(e)
 	} else {
 		x.entries.Delete(e)
-		x.count(e, -1)
 	}
 	if e.Holds {
 		x.holders = nil
@@ -97,14 +86,6 @@ func (x *index) remove(key string) bool {
 	x.queue.Delete(key, e.Token)
 	x.advance()
 	return e.Permits >= 0 // a forged entry may have made room for other holders
-}
-
-func (x *index) count(e *Standing, delta int) {
-	kind := entryKind{e.Mode, e.Of}
-	if x.kinds[kind] += delta; x.kinds[kind] == 0 {
-		delete(x.kinds, kind)
-	}
-	x.permits += delta * e.Permits
 }
 
 func (x *index) advance() {
@@ -139,13 +120,6 @@ func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing
 	return found
 }
 
-// admits reports whether a new entry would hold the lock at once.
-func (x *index) admits(e *Entry) bool {
-	n := x.entries.Len()
-	compatible := n == 0 || e.Sharable() && x.kinds[entryKind{e.Mode, e.Of}] == n
-	return compatible && x.delayKeys.Len() == 0 && x.permits+e.Permits <= e.Of
-}
-
 // allHolders returns the holders in queue order. Callers share the slice and must not change it.
 func (x *index) allHolders() []Standing {
 	if x.holders == nil {
@@ -176,8 +150,11 @@ func (x *index) refusal(name string, position int, holdersOnly bool) *NotGranted
 	} else {
 		q.Places = x.head(func(*Standing) bool { return true })
 	}
-	if first := x.queue.First(); first != nil && first.Guards {
-		q.Delayed = new(x.byKey[first.Name].Place)
-	}
+	x.delayKeys.Scan(func(e *Standing) bool {
+		if firstWithToken(x.entries, e.Token) == nil {
+			q.noteLeftover(e)
+		}
+		return e.Holds
+	})
 	return &NotGrantedError{Queue: q, Position: position}
 }

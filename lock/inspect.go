@@ -19,6 +19,19 @@ type Queue struct {
 	// Delayed is the guard of a holder that was lost, while it keeps the others waiting; nil
 	// else. Its lease tells for how long.
 	Delayed *Place
+	// Minimum is the oldest hold key that keeps the lock, or a share of it, after its holder has ended. It may be nil.
+	Minimum *Place
+}
+
+// noteLeftover records a lock-delay key or hold key whose entry is gone. Callers pass them in queue order.
+func (q *Queue) noteLeftover(e *Standing) {
+	switch hold := isHoldKey(e.Key); {
+	case q.Minimum != nil:
+	case hold && (e.Holds || q.Delayed != nil && q.Delayed.Token == e.Token):
+		q.Minimum = new(e.Place)
+	case !hold && e.Holds && q.Delayed == nil:
+		q.Delayed = new(e.Place)
+	}
 }
 
 // Standing is a place and how it stands.

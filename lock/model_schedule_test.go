@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,8 @@ type schedule struct {
 	unfinished bool
 	// trace has all steps, and changes those that changed a key.
 	trace, changes []string
+	// minimum is the token of a grant that has reported a minimum hold.
+	minimum atomic.Int64
 
 	mu sync.Mutex
 	// Unless gated is set, store calls run at once.

@@ -4,8 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // The model check runs the real Service at two nodes under every interleaving of their store calls. A
@@ -81,6 +86,25 @@ var scenarios = map[string]func(*schedule){
 		s.spawn("extend", s.renewing(0, g, 2*time.Hour))
 		s.spawn("duplicate", s.renewing(1, g, 2*time.Hour))
 	},
+	"a retry with a minimum": func(s *schedule) {
+		r := Request{Name: "l", ID: "1", Session: modelSession, Minimum: time.Hour}
+		s.spawn("first", s.acquiring(0, r))
+		s.spawn("retry", s.acquiring(1, r))
+	},
+	"the start of a minimum and a release": func(s *schedule) {
+		r := Request{Name: "l", ID: "1", Session: modelSession, Minimum: time.Hour, DeferMinimum: true}
+		g := s.acquire(context.Background(), 0, r)
+		r.DeferMinimum = false
+		s.spawn("start", s.acquiring(1, r))
+		s.spawn("release", s.releasing(0, g, "1"))
+	},
+	"a release with a minimum and a reentrant request": func(s *schedule) {
+		r := modelRequest("1")
+		r.Minimum = time.Hour
+		g := s.acquire(context.Background(), 0, r)
+		s.spawn("inner", s.acquiring(1, modelRequest("2")))
+		s.spawn("release", s.releasing(0, g, "1"))
+	},
 	"renewals and a release": func(s *schedule) {
 		g := s.acquire(context.Background(), 0, modelRequest("1"))
 		s.spawn("extend", s.renewing(0, g, 2*time.Hour))
@@ -113,6 +137,9 @@ func (s *schedule) acquire(ctx context.Context, node int, r Request, more ...str
 	}
 	for _, g := range grants {
 		s.record(modelGrant{g.Name, r.Client, r.ID, g.Token})
+		if g.Minimum > 0 {
+			s.minimum.Store(g.Token)
+		}
 	}
 	return grants[0]
 }
@@ -164,6 +191,14 @@ func (s *schedule) renewing(node int, g *Grant, ttl time.Duration) func(context.
 // that a claim found at the head of a divided queue: the claimant cannot tell whether another call has returned its grant.
 func (s *schedule) check(finished bool) string {
 	held := map[int64]bool{}
+	if token := s.minimum.Load(); token != 0 {
+		held[token] = true
+		if !slices.ContainsFunc(s.m.scan(oldest("l/")).Kvs, func(kv *mvccpb.KeyValue) bool {
+			return kv.CreateRevision == token && keys.IsCountdown(kv.Lease) && s.m.ttls[kv.Lease] > 3600
+		}) {
+			return "the minimum hold has ended early"
+		}
+	}
 	for _, g := range s.grants {
 		if s.released[g] {
 			continue
@@ -181,7 +216,8 @@ func (s *schedule) check(finished bool) string {
 	}
 	for _, kv := range s.m.kvs {
 		claimedHead := s.m.claimedHead && kv.ModRevision == s.m.checkedClaim
-		if !held[kv.CreateRevision] && !claimedHead {
+		// A release cannot tell whether the start of a minimum has returned its grant.
+		if !held[kv.CreateRevision] && !claimedHead && (len(s.released) == 0 || !keys.IsCountdown(kv.Lease)) {
 			return fmt.Sprintf("the entry %s %s was left behind", kv.Key, kv.Value)
 		}
 	}

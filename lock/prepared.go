@@ -18,10 +18,10 @@ type Prepared struct {
 
 // Prepare starts an Acquire and returns its first command. The caller runs that within the quota, awaits the outcome
 // even if its client hangs up, passes it to Settle, and then calls Finish. Prepare returns nil and has no effect if the
-// request is invalid or a retry, or needs more than a read of the local replica first.
+// request is invalid or a retry, has a minimum hold, or needs more than a read of the local replica first.
 func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.Command) {
 	names := []string{r.Name}
-	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 {
+	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 || r.Minimum > 0 {
 		return nil, nil
 	}
 	a := s.newAttempt(ctx, names, r)

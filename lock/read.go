@@ -50,15 +50,13 @@ func standings(kvs []*mvccpb.KeyValue) *Queue {
 	queued := queue.New(kvs)
 	queued.Advance(func(*queue.Key) {})
 	q := &Queue{Places: make([]Standing, 0, len(kvs))}
-	for i, kv := range kvs {
+	for _, kv := range kvs {
 		e := standingOf(kv)
+		e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Places)
 		if !e.Guards {
-			e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Places)
 			q.Places = append(q.Places, *e)
-			continue
-		}
-		if i == 0 {
-			q.Delayed = &e.Place
+		} else if e.Position == 0 || q.Places[e.Position-1].Token != e.Token {
+			q.noteLeftover(e)
 		}
 	}
 	return q
@@ -74,6 +72,9 @@ func standingOf(kv *mvccpb.KeyValue) *Standing {
 		if _, err := strconv.ParseInt(suffix, 16, 64); !ok || err != nil {
 			e.Guard = nil
 		}
+	}
+	if e.Minimum != nil && !validMinimum(e.Key, e.Minimum) {
+		e.Minimum = nil
 	}
 	e.TTL, e.Delay = min(max(e.TTL, 0), seconds(MaxTTL)), min(max(e.Delay, 0), seconds(MaxDelay))
 	return e
@@ -104,7 +105,7 @@ func (s *Service) loadLocal(ctx context.Context, key string) *Standing {
 	return nil
 }
 
-// find reads the entry with a token linearizably. If only its lock-delay key is left it returns that, and
+// find reads the entry with a token linearizably. If only its lock-delay key or hold key is left it returns that, and
 // otherwise nil. ErrNotHolder means that the token has not been issued yet.
 func (s *Service) find(ctx context.Context, name string, token int64) (e *Standing, err error) {
 	var rev int64

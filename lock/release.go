@@ -80,8 +80,8 @@ func (e *Standing) releaseCommand(client, request string) (_ *lockcmd.Command, h
 	return e.putCommand(), holds - 1, nil
 }
 
-// ForceRelease removes the holder or waiter with a token. Given the token of an expired holder, it lifts
-// that holder's lock delay. The reason is written first, so that watches can report it with the removal.
+// ForceRelease removes the holder or waiter with a token, and lifts that token's lock delay and minimum
+// hold. The reason is written first, so that watches can report it with the removal.
 func (s *Service) ForceRelease(ctx context.Context, name string, token int64, reason string) error {
 	if err := checkToken(name, "", token); err != nil {
 		return err
@@ -103,12 +103,16 @@ func (s *Service) ForceRelease(ctx context.Context, name string, token int64, re
 		}
 		e = nil
 	}
-	return s.update(ctx, e, load, func(e *Standing) (*lockcmd.Command, error) {
-		if e == nil {
-			return nil, nil
-		}
-		return e.deleteCommand(), nil
-	})
+	for more := true; more && err == nil; e = nil {
+		err = s.update(ctx, e, load, func(e *Standing) (*lockcmd.Command, error) {
+			// An expired holder can leave both a lock-delay key and a hold key.
+			if more = e != nil && e.Guards; e == nil {
+				return nil, nil
+			}
+			return e.liftCommand(), nil
+		})
+	}
+	return err
 }
 
 // reasonSuffix follows the key of an entry of etcd's recipes in the key that carries the reason for its

@@ -20,6 +20,8 @@ const (
 	MaxTTL = 10 * 365 * 24 * time.Hour
 	// MaxDelay is the longest lock delay.
 	MaxDelay = 24 * time.Hour
+	// MaxMinimum is the longest minimum hold.
+	MaxMinimum = 365 * 24 * time.Hour
 	// MaxWait is the longest wait for a lock.
 	MaxWait = 365 * 24 * time.Hour
 	// MaxOf is the largest capacity of a semaphore.
@@ -57,6 +59,10 @@ type Request struct {
 	// Delay keeps the lock unavailable after its lease has ended without a release. It requires an
 	// exclusive lock without a session.
 	Delay time.Duration
+	// Minimum keeps the lock unavailable for this long after the grant, however the holder ends.
+	Minimum time.Duration
+	// DeferMinimum only reserves Minimum. A retry without it starts the minimum.
+	DeferMinimum bool
 	// Metadata is stored with the queue entry.
 	Metadata string
 	// Moved, unless nil, is called when the request's queue position changes. The call waits for it.
@@ -80,6 +86,9 @@ func (r *Request) kind() *Entry {
 	}
 	return &Entry{Mode: r.Mode, Permits: r.Permits, Of: r.Of}
 }
+
+// idempotent reports whether a retry finds the request's hold.
+func (r *Request) idempotent() bool { return r.ID != "" && (r.Client != "" || r.Session != 0) }
 
 // FieldError reports an invalid field of a request.
 type FieldError struct{ Field, Reason string }
@@ -124,8 +133,10 @@ func (r *Request) check(names []string) error {
 		return &FieldError{"lock_delay_ms", "requires an exclusive lock without a session"}
 	case r.SkipRenewal && r.Session == 0:
 		return &FieldError{"skip_renewal", "requires session_id"}
-	case r.KeepPosition && (r.ID == "" || r.Client == "" && r.Session == 0):
+	case r.KeepPosition && !r.idempotent():
 		return &FieldError{"keep_position", "requires request_id, and client_id or session_id"}
+	case r.DeferMinimum && (r.Minimum == 0 || !r.idempotent()):
+		return &FieldError{"defer_minimum", "requires hold_at_least_ms, request_id, and client_id or session_id"}
 	case len(r.ID) > MaxClient:
 		return tooLong("request_id", MaxClient)
 	case len(r.Metadata) > MaxMetadata:
@@ -133,7 +144,7 @@ func (r *Request) check(names []string) error {
 	}
 	return cmp.Or(
 		checkDuration("lease_time_ms", r.TTL, MaxTTL), checkDuration("block_time_ms", r.Wait, MaxWait),
-		checkDuration("lock_delay_ms", r.Delay, MaxDelay), r.checkMode(),
+		checkDuration("lock_delay_ms", r.Delay, MaxDelay), checkDuration("hold_at_least_ms", r.Minimum, MaxMinimum), r.checkMode(),
 	)
 }
 

@@ -37,12 +37,14 @@ type Service struct {
 	shardOf func(key []byte) uint64
 	// local is Config.Local.
 	local func(key []byte) bool
-	// waiting enforces MaxWaiters, parked maxParked, and retrying maxRetrying.
-	waiting, parked, retrying *budget.Budget
+	// waiting enforces MaxWaiters, parked maxParked, retrying maxRetrying, and timed maxTimed.
+	waiting, parked, retrying, timed *budget.Budget
 	// memory is Config.Memory.
 	memory *budget.Budget
 	// tokenFloor is Config.TokenFloor.
 	tokenFloor func() int64
+	// keepsMinimums is Config.KeepsMinimums.
+	keepsMinimums func() bool
 	// trying enforces maxTrying, by lock name.
 	trying fairGates
 
@@ -101,6 +103,8 @@ type Config struct {
 	Memory *budget.Budget
 	// TokenFloor, unless nil, returns the revision at which the store last continued from older data. No acquire returns a lower token.
 	TokenFloor func() int64
+	// KeepsMinimums reports whether all nodes support a lock's minimum hold. If it is nil, they do.
+	KeepsMinimums func() bool
 }
 
 // New returns a service over a node's keyspace.
@@ -116,8 +120,11 @@ func New(c Config) *Service {
 	if c.TokenFloor == nil {
 		c.TokenFloor = func() int64 { return 0 }
 	}
+	if c.KeepsMinimums == nil {
+		c.KeepsMinimums = func() bool { return true }
+	}
 	return &Service{
-		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), tokenFloor: c.TokenFloor,
+		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), timed: fairLimit(maxTimed), tokenFloor: c.TokenFloor, keepsMinimums: c.KeepsMinimums,
 		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, peerTimeout: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, local: c.Local, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),

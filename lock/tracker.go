@@ -51,6 +51,8 @@ type tracker struct {
 	wake chan struct{}
 	// reading and renewing each admit one query that bypasses the tracker.
 	reading, renewing chan struct{}
+	// checked is the last hold key that checkHead has examined. Only run uses it.
+	checked string
 
 	mu sync.Mutex
 	// waiters are by key; protected by mu, with what follows. Two calls of one lease wait
@@ -267,6 +269,7 @@ func (tr *tracker) follow(ctx context.Context, w contract.WatchGroup) error {
 		if tr.passBarriers(w); ok {
 			continue
 		}
+		tr.checkHead(ctx)
 		select {
 		case <-w.Ready():
 		case <-tr.wake:

@@ -43,6 +43,8 @@ const (
 	commandsLocks = 8
 	// renewsInAcquires is the first version whose lock commands can renew a session.
 	renewsInAcquires = 15
+	// keepsMinimums is the first version whose gateways know the hold key of a queue entry.
+	keepsMinimums = 15
 	// changesToken is the first version whose nodes can change the cluster token.
 	changesToken = 15
 	// recordsCreation is the first version with ClusterRecord.Created.
@@ -103,6 +105,9 @@ func (s *State) CommandsLocks() bool { return s.allows(commandsLocks) }
 
 // RenewsInAcquires reports whether all nodes can apply a lock command that renews a session.
 func (s *State) RenewsInAcquires() bool { return s.allows(renewsInAcquires) }
+
+// KeepsMinimums reports whether all nodes support a lock's minimum hold.
+func (s *State) KeepsMinimums() bool { return s.allows(keepsMinimums) }
 
 // Reshards reports whether all nodes can split and merge shards.
 func (s *State) Reshards() bool { return s.allows(reshards) }

@@ -71,7 +71,7 @@ paths:
   /api/v1/locks/force-release:
     post:
       operationId: forceRelease
-      summary: Remove a holder or a waiter, or lift a lock delay.
+      summary: Remove a holder or a waiter, and lift its lock delay and minimum hold.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/ForceRelease'}}}
@@ -343,6 +343,8 @@ components:
         permits: {type: integer, format: int32, minimum: 1}
         of: {type: integer, format: int32, minimum: 1}
         lock_delay_ms: {type: integer, format: int64, minimum: 0, default: 0}
+        hold_at_least_ms: {type: integer, format: int64, minimum: 0, default: 0}
+        defer_minimum: {type: boolean, default: false}
         keep_position: {type: boolean, default: false}
         skip_renewal: {type: boolean, default: false}
         metadata: {type: string, maxLength: 4096}
@@ -357,6 +359,7 @@ components:
         expires_at_epoch_ms: {type: integer, format: int64}
         holds: {type: integer, format: int32}
         request_id: {type: string, description: Identifies this hold for an idempotent release.}
+        hold_at_least_ms: {type: integer, format: int64, description: The minimum hold that this grant has started.}
     Acquired:
       type: object
       description: The fields of one Grant, or grants if the request had keys.
@@ -372,6 +375,7 @@ components:
         grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
         revision: {type: integer, format: int64}
         request_id: {type: string, description: Identifies this hold for an idempotent release.}
+        hold_at_least_ms: {type: integer, format: int64, description: The minimum hold that this grant has started.}
     NotAcquired:
       type: object
       properties:
@@ -383,7 +387,8 @@ components:
         holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
         revision: {type: integer, format: int64}
         delayed_ms: {type: integer, format: int64}
-        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
+        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
+        minimum_hold: {type: boolean}
     Place:
       type: object
       properties:
@@ -397,6 +402,7 @@ components:
         since_epoch_ms: {type: integer, format: int64}
         waited_ms: {type: integer, format: int64}
         remaining_ms: {type: integer, format: int64}
+        minimum_remaining_ms: {type: integer, format: int64}
         metadata: {type: string}
         key: {type: string}
     Renew:
@@ -457,7 +463,8 @@ components:
         waiters: {type: array, items: {$ref: '#/components/schemas/Place'}}
         delayed_ms: {type: integer, format: int64}
         revision: {type: integer, format: int64}
-        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
+        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
+        minimum_hold: {type: boolean}
     List:
       type: object
       properties:
@@ -470,7 +477,8 @@ components:
         lock_key: {type: string}
         holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
         waiters: {type: integer, format: int32}
-        delayed_token: {type: integer, format: int64, description: Set during a lock delay. Force-release with this token lifts the delay.}
+        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
+        minimum_hold: {type: boolean}
     Event:
       type: object
       properties:
@@ -487,6 +495,7 @@ components:
         since_epoch_ms: {type: integer, format: int64}
         waited_ms: {type: integer, format: int64}
         remaining_ms: {type: integer, format: int64}
+        minimum_remaining_ms: {type: integer, format: int64}
         metadata: {type: string}
         key: {type: string}
         reason: {type: string}

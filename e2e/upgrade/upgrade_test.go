@@ -109,6 +109,7 @@ func upgradeNodeByNode(t *testing.T, before string) {
 				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(c.Nodes), v, made)
 			}
 			locks.check(ctx, len(c.Nodes))
+			locks.checkMinimum(ctx, len(c.Nodes), made >= 15)
 			// Nodes of both versions lead, and hand over.
 			for range c.Nodes {
 				moveLeader(ctx, t, c, clients)
@@ -130,6 +131,7 @@ func upgradeNodeByNode(t *testing.T, before string) {
 	}
 	busy(ctx, t, report)
 	locks.check(ctx, len(c.Nodes))
+	locks.checkMinimum(ctx, len(c.Nodes), true)
 	locks.release(ctx)
 	if err := c.Join(ctx, clients[0], c.Later[0], false); err != nil {
 		t.Fatal(err)

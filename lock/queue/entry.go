@@ -46,7 +46,9 @@ type Entry struct {
 	// for nothing.
 	Guard *Guard `json:"guard,omitempty"`
 	Delay int64  `json:"delay,omitempty"`
-	// Guards says that the key is no place but the guard of one.
+	// Minimum is nil unless the entry was created with a minimum hold.
+	Minimum *Minimum `json:"minimum,omitempty"`
+	// Guards marks the lock-delay key or hold key of an entry.
 	Guards bool `json:"guards,omitempty"`
 	// Reason is why the place was taken away by force.
 	Reason string `json:"reason,omitempty"`
@@ -62,6 +64,21 @@ type Entry struct {
 type Guard struct {
 	Key   string `json:"key"`
 	Lease int64  `json:"lease"`
+}
+
+// Minimum describes an entry's hold key, which keeps the lock unavailable for a minimum time after its grant.
+type Minimum struct {
+	Key string `json:"key"`
+	// Lease and Millis are 0 until the minimum starts. The key is on the entry's lease until then.
+	Lease  int64 `json:"lease"`
+	Millis int64 `json:"ms"`
+}
+
+// UnmarshalJSON ignores malformed input, as versions without the field do. All replicas must read the same mode from a value.
+func (m *Minimum) UnmarshalJSON(text []byte) error {
+	type plain Minimum
+	_ = json.Unmarshal(text, (*plain)(m))
+	return nil
 }
 
 // Call is an acquire that a place is for.

@@ -24,7 +24,11 @@ func parseEntry(text []byte) (e Entry, ok bool) {
 	if p.next(`"guard":{"key":`) {
 		e.Guard = &Guard{Key: p.string(`,"lease":`), Lease: p.int(64, "},")}
 	}
-	e.Delay, e.Guards, e.Reason = p.intMember(`"delay":`, 64), p.next(`"guards":true,`), p.stringMember(`"reason":`)
+	e.Delay = p.intMember(`"delay":`, 64)
+	if p.next(`"minimum":{"key":`) {
+		e.Minimum = &Minimum{Key: p.string(`,"lease":`), Lease: p.int(64, `,"ms":`), Millis: p.int(64, "},")}
+	}
+	e.Guards, e.Reason = p.next(`"guards":true,`), p.stringMember(`"reason":`)
 	p.expect(`"asked":`)
 	e.Asked = Epoch(p.int(64, ""))
 	if p.next(`,"metadata":`) {
@@ -74,9 +78,12 @@ func (p *parser) string(then string) string {
 	return s
 }
 
-// int consumes a non-negative integer and the text that must follow it.
+// int consumes an integer and the text that must follow it.
 func (p *parser) int(bits int, then string) int64 {
-	n := 0
+	n, sign := 0, int64(1)
+	if p.next("-") {
+		sign = -1
+	}
 	for n < len(p.rest) && '0' <= p.rest[n] && p.rest[n] <= '9' {
 		n++
 	}
@@ -87,7 +94,7 @@ func (p *parser) int(bits int, then string) int64 {
 	}
 	p.rest = p.rest[n:]
 	p.expect(then)
-	return v
+	return sign * v
 }
 
 func (p *parser) stringMember(name string) string {

@@ -36,6 +36,11 @@ func (e *Entry) appendJSON(b []byte) []byte {
 		b = append(strconv.AppendInt(append(b, `,"lease":`...), e.Guard.Lease, 10), "},"...)
 	}
 	b = appendIntMember(b, `"delay":`, e.Delay)
+	if m := e.Minimum; m != nil {
+		b = appendString(append(b, `"minimum":{"key":`...), m.Key)
+		b = strconv.AppendInt(append(b, `,"lease":`...), m.Lease, 10)
+		b = append(strconv.AppendInt(append(b, `,"ms":`...), m.Millis, 10), "},"...)
+	}
 	if e.Guards {
 		b = append(b, `"guards":true,`...)
 	}

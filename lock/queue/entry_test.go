@@ -83,3 +83,12 @@ func FuzzAgainstEncodingJSON(f *testing.F) {
 		checkRandomEntry(t, uint64(n), []string{text, "a"}, n, 1)
 	})
 }
+
+// A replica of an older version ignores the field, and must decide a try-lock in the same way.
+func TestMalformedMinimumKeepsTheMode(t *testing.T) {
+	for _, minimum := range []string{`1`, `"a"`, `[]`, `{"lease":"a"}`} {
+		if e := EntryOf(&mvccpb.KeyValue{Value: []byte(Mark + `{"mode":"shared","minimum":` + minimum + `}`)}); e.Mode != Shared {
+			t.Errorf("with %s, the mode is %s", minimum, e.Mode)
+		}
+	}
+}

@@ -31,10 +31,12 @@ type Key struct {
 	// Client is who asked, as Entry.Client, and Permits are those of a semaphore that it asked for.
 	Client  string
 	Permits int
-	// Guards is set for a lock-delay key, as in Entry.
+	// Guards is set for a lock-delay key or hold key, as in Entry.
 	Guards bool
 
 	kind kind
+	// counted is the key's share of Queue.permits.
+	counted int
 
 	prev, next *Key
 }
@@ -96,7 +98,8 @@ func (q *Queue) Advance(fn func(*Key)) {
 	for q.next != nil && q.fits(q.next) {
 		e := q.next
 		e.Holds, q.next = true, e.next
-		q.permits += e.Permits
+		e.counted = e.needs()
+		q.permits += e.counted
 		fn(e)
 	}
 }
@@ -106,7 +109,29 @@ func (q *Queue) fits(e *Key) bool {
 	if e == q.first {
 		return true
 	}
-	return e.Beside(q.first) && (e.kind.of == 0 || q.permits+e.Permits <= e.kind.of)
+	return e.Beside(q.first) && (e.kind.of == 0 || q.permits+e.needs() <= e.kind.of)
+}
+
+// needs returns the permits that a key takes. A hold key shares those of its entry.
+func (k *Key) needs() int {
+	if k.followsEntry() {
+		return 0
+	}
+	return k.Permits
+}
+
+// followsEntry reports whether k, which may be nil, guards the entry directly ahead of it.
+func (k *Key) followsEntry() bool {
+	if k == nil || !k.Guards || k.prev == nil {
+		return false
+	}
+	return !k.prev.Guards && k.prev.Created == k.Created && k.prev.kind == k.kind && k.prev.Permits == k.Permits
+}
+
+// Admits reports whether a new entry would hold the lock at once, and returns the holders' permits. Call Advance first.
+func (q *Queue) Admits(e *Entry) (taken int, ok bool) {
+	compatible := q.first == nil || q.next == nil && e.Sharable() && e.kind() == q.first.kind
+	return q.permits, compatible && q.permits+e.Permits <= e.Of
 }
 
 // Beside reports whether two keys may hold beside each other, if there are permits.
@@ -129,8 +154,10 @@ func (q *Queue) Delete(key string, rev int64) {
 }
 
 func (q *Queue) unlink(e *Key) {
-	if e.Holds {
-		q.permits -= e.Permits
+	if e.next.followsEntry() && e.next.Holds {
+		e.next.counted += e.counted
+	} else {
+		q.permits -= e.counted
 	}
 	if e == q.next {
 		q.next = e.next

@@ -173,7 +173,13 @@ type AcquireRequest struct {
 	// skip_renewal grants a free lock without renewing its session, which saves a round trip. Such a
 	// grant has no lease_time_ms or expires_at_epoch_ms, and is valid only as long as the client's own
 	// last renewal guarantees. It requires session_id. Older servers ignore it.
-	SkipRenewal   bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"`
+	SkipRenewal bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"`
+	// hold_at_least_ms keeps the lock unavailable for this long after the grant, however the holder
+	// ends. Older servers ignore it, so check the same field of the Grant.
+	HoldAtLeastMs int64 `protobuf:"varint,15,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
+	// defer_minimum only reserves hold_at_least_ms. A retry without it starts the minimum. It requires
+	// request_id, and client_id or session_id.
+	DeferMinimum  bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -306,6 +312,20 @@ func (x *AcquireRequest) GetSkipRenewal() bool {
 	return false
 }
 
+func (x *AcquireRequest) GetHoldAtLeastMs() int64 {
+	if x != nil {
+		return x.HoldAtLeastMs
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetDeferMinimum() bool {
+	if x != nil {
+		return x.DeferMinimum
+	}
+	return false
+}
+
 type AcquireResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Acquired bool                   `protobuf:"varint,1,opt,name=acquired,proto3" json:"acquired,omitempty"`
@@ -318,9 +338,10 @@ type AcquireResponse struct {
 	Holders  []*Place `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"`
 	// revision is the store revision that the response describes.
 	Revision int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
-	// delayed_ms and delayed_token describe a running lock delay, as in Lock.
+	// These describe a lock delay or minimum hold, as in Lock.
 	DelayedMs     int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
 	DelayedToken  int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	MinimumHold   bool  `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -409,6 +430,13 @@ func (x *AcquireResponse) GetDelayedToken() int64 {
 		return x.DelayedToken
 	}
 	return 0
+}
+
+func (x *AcquireResponse) GetMinimumHold() bool {
+	if x != nil {
+		return x.MinimumHold
+	}
+	return false
 }
 
 // Deadlock is a detail of the Aborted error that ends the youngest request in a wait-for cycle.
@@ -701,7 +729,9 @@ type Grant struct {
 	// holds is the reentrancy count.
 	Holds int32 `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
 	// request_id identifies this hold. Pass it to Release to make the release idempotent.
-	RequestId     string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// hold_at_least_ms is the minimum hold that this grant has started, or 0.
+	HoldAtLeastMs int64 `protobuf:"varint,9,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -792,6 +822,13 @@ func (x *Grant) GetRequestId() string {
 	return ""
 }
 
+func (x *Grant) GetHoldAtLeastMs() int64 {
+	if x != nil {
+		return x.HoldAtLeastMs
+	}
+	return 0
+}
+
 // Place is a queue entry: a holder or a waiter.
 type Place struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
@@ -808,8 +845,10 @@ type Place struct {
 	WaitedMs     int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
 	// remaining_ms is the lease's remaining time, rounded down to seconds. Only Get sets it, for
 	// holders.
-	RemainingMs int64  `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
-	Metadata    string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	RemainingMs int64 `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	// minimum_remaining_ms is the same for the holder's minimum hold.
+	MinimumRemainingMs int64  `protobuf:"varint,13,opt,name=minimum_remaining_ms,json=minimumRemainingMs,proto3" json:"minimum_remaining_ms,omitempty"`
+	Metadata           string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	// key is the entry's key in the store.
 	Key           []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -912,6 +951,13 @@ func (x *Place) GetWaitedMs() int64 {
 func (x *Place) GetRemainingMs() int64 {
 	if x != nil {
 		return x.RemainingMs
+	}
+	return 0
+}
+
+func (x *Place) GetMinimumRemainingMs() int64 {
+	if x != nil {
+		return x.MinimumRemainingMs
 	}
 	return 0
 }
@@ -1330,11 +1376,14 @@ type Lock struct {
 	// waiters are in queue order.
 	Waiters  []*Place `protobuf:"bytes,3,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	Revision int64    `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// delayed_ms is the remaining time of a lock delay, in whole seconds.
+	// delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended,
+	// in whole seconds.
 	DelayedMs int64 `protobuf:"varint,5,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
-	// delayed_token is the token of the expired holder that caused the delay. ForceRelease with this
+	// delayed_token is the token of the former holder that caused the delay. ForceRelease with this
 	// token lifts the delay.
-	DelayedToken  int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	DelayedToken int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	// minimum_hold is set if that holder's minimum hold is running.
+	MinimumHold   bool `protobuf:"varint,7,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1409,6 +1458,13 @@ func (x *Lock) GetDelayedToken() int64 {
 		return x.DelayedToken
 	}
 	return 0
+}
+
+func (x *Lock) GetMinimumHold() bool {
+	if x != nil {
+		return x.MinimumHold
+	}
+	return false
 }
 
 type ListRequest struct {
@@ -1557,8 +1613,9 @@ type LockSummary struct {
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Holders []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
 	Waiters int32                  `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
-	// delayed_token is set during a lock delay, as in Lock.
+	// These describe a lock delay or minimum hold, as in Lock.
 	DelayedToken  int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	MinimumHold   bool  `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1619,6 +1676,13 @@ func (x *LockSummary) GetDelayedToken() int64 {
 		return x.DelayedToken
 	}
 	return 0
+}
+
+func (x *LockSummary) GetMinimumHold() bool {
+	if x != nil {
+		return x.MinimumHold
+	}
+	return false
 }
 
 type WatchRequest struct {
@@ -2147,7 +2211,7 @@ var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xbb\x03\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x89\x04\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
@@ -2165,7 +2229,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\rlock_delay_ms\x18\v \x01(\x03R\vlockDelayMs\x12\x1a\n" +
 	"\bmetadata\x18\f \x01(\tR\bmetadata\x12#\n" +
 	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\x12!\n" +
-	"\fskip_renewal\x18\x0e \x01(\bR\vskipRenewal\"\x9e\x02\n" +
+	"\fskip_renewal\x18\x0e \x01(\bR\vskipRenewal\x12'\n" +
+	"\x10hold_at_least_ms\x18\x0f \x01(\x03R\rholdAtLeastMs\x12#\n" +
+	"\rdefer_minimum\x18\x10 \x01(\bR\fdeferMinimum\"\xc1\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2175,7 +2241,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\brevision\x18\x06 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
 	"delayed_ms\x18\a \x01(\x03R\tdelayedMs\x12#\n" +
-	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\"<\n" +
+	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\x12!\n" +
+	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\"<\n" +
 	"\bDeadlock\x120\n" +
 	"\x05cycle\x18\x01 \x03(\v2\x1a.latchkey.v1.WaitingClientR\x05cycle\"\xaf\x01\n" +
 	"\rWaitingClient\x12\x1b\n" +
@@ -2191,7 +2258,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\bPosition\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x05R\bposition\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"\x8b\x02\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"\xb4\x02\n" +
 	"\x05Grant\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
@@ -2202,7 +2269,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x13expires_at_epoch_ms\x18\x06 \x01(\x03R\x10expiresAtEpochMs\x12\x14\n" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\b \x01(\tR\trequestId\"\xe3\x02\n" +
+	"request_id\x18\b \x01(\tR\trequestId\x12'\n" +
+	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\x95\x03\n" +
 	"\x05Place\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x1d\n" +
@@ -2214,7 +2282,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12$\n" +
 	"\x0esince_epoch_ms\x18\b \x01(\x03R\fsinceEpochMs\x12\x1b\n" +
 	"\twaited_ms\x18\f \x01(\x03R\bwaitedMs\x12!\n" +
-	"\fremaining_ms\x18\t \x01(\x03R\vremainingMs\x12\x1a\n" +
+	"\fremaining_ms\x18\t \x01(\x03R\vremainingMs\x120\n" +
+	"\x14minimum_remaining_ms\x18\r \x01(\x03R\x12minimumRemainingMs\x12\x1a\n" +
 	"\bmetadata\x18\n" +
 	" \x01(\tR\bmetadata\x12\x10\n" +
 	"\x03key\x18\v \x01(\fR\x03key\"\x91\x01\n" +
@@ -2244,7 +2313,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\"'\n" +
 	"\n" +
 	"GetRequest\x12\x19\n" +
-	"\block_key\x18\x01 \x01(\tR\alockKey\"\xdd\x01\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\"\x80\x02\n" +
 	"\x04Lock\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12,\n" +
@@ -2252,7 +2321,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
 	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12#\n" +
-	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\"\x8a\x01\n" +
+	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\x12!\n" +
+	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\"\x8a\x01\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x16\n" +
@@ -2263,12 +2333,13 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"\x95\x01\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"\xb8\x01\n" +
 	"\vLockSummary\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x18\n" +
 	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
-	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\"N\n" +
+	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\x12!\n" +
+	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"N\n" +
 	"\fWatchRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfrom_revision\x18\x02 \x01(\x03R\ffromRevision\"[\n" +

@@ -64,7 +64,7 @@ type LocksClient interface {
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
-	// ForceRelease removes a holder or a waiter, or lifts a lock delay.
+	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
 	ForceRelease(ctx context.Context, in *ForceReleaseRequest, opts ...grpc.CallOption) (*ForceReleaseResponse, error)
 	// OpenSession creates a session: one lease that many locks share.
 	OpenSession(ctx context.Context, in *OpenSessionRequest, opts ...grpc.CallOption) (*Session, error)
@@ -251,7 +251,7 @@ type LocksServer interface {
 	List(context.Context, *ListRequest) (*ListResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
-	// ForceRelease removes a holder or a waiter, or lifts a lock delay.
+	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
 	ForceRelease(context.Context, *ForceReleaseRequest) (*ForceReleaseResponse, error)
 	// OpenSession creates a session: one lease that many locks share.
 	OpenSession(context.Context, *OpenSessionRequest) (*Session, error)

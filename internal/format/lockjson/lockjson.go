@@ -21,6 +21,7 @@ type Place struct {
 	SinceEpochMS int64  `json:"since_epoch_ms"`
 	WaitedMS     int64  `json:"waited_ms"`
 	RemainingMS  *int64 `json:"remaining_ms,omitempty"`
+	MinimumMS    int64  `json:"minimum_remaining_ms,omitempty"`
 	Metadata     string `json:"metadata,omitempty"`
 	Key          string `json:"key"`
 }
@@ -33,6 +34,7 @@ type Lock struct {
 	DelayedMS    int64   `json:"delayed_ms,omitempty"`
 	Revision     int64   `json:"revision"`
 	DelayedToken int64   `json:"delayed_token,omitempty"`
+	MinimumHold  bool    `json:"minimum_hold,omitempty"`
 }
 
 // Summary is a lock in a list.
@@ -41,6 +43,7 @@ type Summary struct {
 	Holders      []Place `json:"holders"`
 	Waiters      int32   `json:"waiters"`
 	DelayedToken int64   `json:"delayed_token,omitempty"`
+	MinimumHold  bool    `json:"minimum_hold,omitempty"`
 }
 
 // Event is a change to the queue of a lock.
@@ -82,17 +85,20 @@ func PlacesOf(places []*latchkeyv1.Place) []Place {
 func LockOf(l *latchkeyv1.Lock) Lock {
 	lock := Lock{
 		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: PlacesOf(l.GetWaiters()),
-		DelayedMS: l.GetDelayedMs(), DelayedToken: l.GetDelayedToken(), Revision: l.GetRevision(),
+		DelayedMS: l.GetDelayedMs(), DelayedToken: l.GetDelayedToken(), MinimumHold: l.GetMinimumHold(), Revision: l.GetRevision(),
 	}
 	for i, h := range l.GetHolders() {
-		lock.Holders[i].RemainingMS = &h.RemainingMs
+		lock.Holders[i].RemainingMS, lock.Holders[i].MinimumMS = &h.RemainingMs, h.MinimumRemainingMs
 	}
 	return lock
 }
 
 // SummaryOf converts a lock in a list.
 func SummaryOf(l *latchkeyv1.LockSummary) Summary {
-	return Summary{LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken()}
+	return Summary{
+		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken(),
+		MinimumHold: l.GetMinimumHold(),
+	}
 }
 
 // EventOf converts an event of the named lock.
