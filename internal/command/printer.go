@@ -118,7 +118,7 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 		token = fmt.Sprint(h.FencingToken)
 	}
 	if l.DelayedToken != 0 {
-		names, token = append(names, "(lock delay)"), fmt.Sprint(l.DelayedToken)
+		names, token = append(names, "("+delayKind(l.MinimumHold)+")"), fmt.Sprint(l.DelayedToken)
 	}
 	p.row(l.LockKey, strings.Join(names, ","), token, l.Waiters)
 }
@@ -132,13 +132,23 @@ func (p *printer) lock(l *latchkeyv1.Lock) {
 	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING", "METADATA")
 	for _, h := range l.Holders {
 		p.row("holder", who(h), h.FencingToken, mode(h), milliseconds(h.WaitedMs), milliseconds(h.RemainingMs), h.Metadata)
+		if h.MinimumRemainingMs > 0 {
+			p.row(delayKind(true), "", h.FencingToken, "", "", milliseconds(h.MinimumRemainingMs), "")
+		}
 	}
 	if l.DelayedToken != 0 || l.DelayedMs != 0 {
-		p.row("lock delay", "", l.DelayedToken, "", "", milliseconds(l.DelayedMs), "")
+		p.row(delayKind(l.MinimumHold), "", l.DelayedToken, "", "", milliseconds(l.DelayedMs), "")
 	}
 	for i, w := range l.Waiters {
 		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "", w.Metadata)
 	}
+}
+
+func delayKind(minimum bool) string {
+	if minimum {
+		return "minimum hold"
+	}
+	return "lock delay"
 }
 
 func milliseconds(ms int64) string {

@@ -14,11 +14,12 @@ import { currentLogin, sessionEvents } from "./session.js";
  * @property {number} since_epoch_ms 0 for entries of etcd's recipes
  * @property {number} waited_ms
  * @property {number} [remaining_ms]
+ * @property {number} [minimum_remaining_ms]
  * @property {string} [metadata]
  */
-/** @typedef {{lock_key: string, holders: Entry[], waiters: number, delayed_token?: string}} Summary */
+/** @typedef {{lock_key: string, holders: Entry[], waiters: number, delayed_token?: string, minimum_hold?: boolean}} Summary */
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
-/** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string}} Lock */
+/** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
 /** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */

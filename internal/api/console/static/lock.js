@@ -55,14 +55,18 @@ function show(result) {
  * @param {Lock} lock
  * @returns {Child[]}
  */
-function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken }) {
+function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken, minimum_hold: minimum }) {
   if (!holders.length && !waiters.length && !delayToken) {
     return [name.includes("\uFFFD")
       ? empty("No lock has exactly this name", "The console cannot open a lock whose name is not valid UTF-8. Use etcdctl.")
       : empty("This lock is free", "It has no holder and no waiter.")];
   }
   return [
-    delayToken !== undefined && notice("warn", "Lock delay.",
+    delayToken !== undefined && minimum && notice("warn", "Minimum hold.",
+      `The holder with token ${delayToken} has ended, but its share of the lock stays unavailable`,
+      delayMs ? ` for ${duration(delayMs)}. ` : ". ",
+      h("button", { type: "button", class: "danger", click: () => release({ kind: "minimum", name, token: delayToken }) }, "Lift minimum…")),
+    delayToken !== undefined && !minimum && notice("warn", "Lock delay.",
       `The lease of token ${delayToken} ended without a release, so the lock stays unavailable`,
       delayMs ? ` for ${duration(delayMs)}. ` : ". ",
       h("button", { type: "button", class: "danger", click: () => release({ kind: "delay", name, token: delayToken }) }, "Lift delay…")),
@@ -114,6 +118,7 @@ function entryView(kind, entry, index) {
     h("dl", { class: "facts inline" },
       timeFact(holds, entry),
       entry.remaining_ms !== undefined && fact("Lease left", duration(entry.remaining_ms)),
+      entry.minimum_remaining_ms !== undefined && fact("Minimum left", duration(entry.minimum_remaining_ms)),
       fact("Token", token),
       entry.holds > 1 && fact("Holds", number(entry.holds)),
       fact("Session", entry.session_id)),

@@ -5,7 +5,7 @@ import { byId, render } from "./dom.js";
 import { client, fact, userText } from "./parts.js";
 
 /** @import { Entry } from "./api.js" */
-/** @typedef {{kind: "holder" | "waiter" | "delay", name: string, token: string, entry?: Entry}} Target */
+/** @typedef {{kind: "holder" | "waiter" | "delay" | "minimum", name: string, token: string, entry?: Entry}} Target */
 
 const texts = {
   holder: {
@@ -19,6 +19,12 @@ const texts = {
     action: "Remove waiter",
     warning: "The waiter's request fails. If the waiter has acquired the lock meanwhile, it loses the lock but is not stopped.",
     done: "Removed the waiter with",
+  },
+  minimum: {
+    title: "Lift the minimum hold?",
+    action: "Lift minimum",
+    warning: "The lock becomes available at once, also during a lock delay. A scheduled job can then run again on another host.",
+    done: "Lifted the minimum hold of",
   },
   delay: {
     title: "Lift the lock delay?",

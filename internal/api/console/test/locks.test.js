@@ -264,6 +264,19 @@ test("a force-release hits only the entry that was confirmed", async (t) => {
   await see(page, "This lock is free");
 });
 
+test("a minimum hold shows its remainder and can be lifted", async (t) => {
+  const node = await startNode(t);
+  const page = await open(t, node);
+  await node.acquire("report", "cron", { lease_time_ms: 8000, hold_at_least_ms: 600_000 });
+  await page.goto(`${node.url}/ui/#/locks?lock=report`);
+  await see(page, "Minimum left");
+  await page.getByText(/stays unavailable for 9/).waitFor({ timeout: 30_000 });
+  await button(page, "Lift minimum…").click();
+  await page.locator("#release-reason").fill("rerun");
+  await page.locator("#release-submit").click();
+  await see(page, "This lock is free");
+});
+
 test("tokens above 2^53 are not rounded", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
