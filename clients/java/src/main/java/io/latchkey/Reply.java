@@ -4,19 +4,23 @@ import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 
-/** An HTTP/1.1 response of bounded size, parsed as its bytes arrive. */
+/** An HTTP/1.1 response (RFC 9112) of bounded size, parsed as its bytes arrive. */
 final class Reply {
     private static final int MAX_SIZE = 32 << 20;
     private static final int MAX_HEAD = 64 << 10;
-    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[01] [1-9][0-9]{2}( .*)?", Pattern.DOTALL);
+    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[0-9] [1-9][0-9]{2}( .*)?", Pattern.DOTALL);
 
     private enum Part { STATUS, HEADER, BODY, BODY_UNTIL_CLOSE, CHUNK_SIZE, CHUNK, CHUNK_END, TRAILER, END }
 
     private final StringBuilder line = new StringBuilder();
+    /** The last header, which further lines may continue. */
+    private final StringBuilder field = new StringBuilder();
     private final Map<String, String> headers = new HashMap<>();
     private final ByteArrayOutputStream body = new ByteArrayOutputStream();
     private Part part = Part.STATUS;
@@ -41,7 +45,7 @@ final class Reply {
 
     /** Reports whether the connection can carry another request. */
     boolean reusable() {
-        return part == Part.END && persistent && !header("connection").contains("close");
+        return part == Part.END && persistent && !elements("connection").contains("close");
     }
 
     boolean endsAtClose() {
@@ -80,11 +84,18 @@ final class Reply {
             line.append(next);
             return;
         }
-        String text = line.toString().strip();
+        boolean folded = !line.isEmpty() && (line.charAt(0) == ' ' || line.charAt(0) == '\t');
+        String text = line.toString().replace('\r', ' ').strip();
         line.setLength(0);
+        if (folded && (part == Part.HEADER || part == Part.TRAILER)) {
+            if (!field.isEmpty() && !text.isEmpty()) {
+                field.append(' ').append(text);
+            }
+            return;
+        }
         part = switch (part) {
-            case STATUS -> readStatus(text);
-            case HEADER -> text.isEmpty() ? startBody() : readHeader(text);
+            case STATUS -> text.isEmpty() ? Part.STATUS : readStatus(text);
+            case HEADER -> readHeader(text);
             case CHUNK_SIZE -> expect(text.split(";", 2)[0].strip(), 16) ? Part.CHUNK : Part.TRAILER;
             case CHUNK_END -> {
                 require(text.isEmpty(), "chunk");
@@ -97,16 +108,29 @@ final class Reply {
     private Part readStatus(String text) throws IOException {
         require(STATUS_LINE.matcher(text).matches(), "status line");
         status = Integer.parseInt(text.substring(9, 12));
-        persistent = text.startsWith("HTTP/1.1");
+        require(status != 101, "status"); // no request asks for another protocol
+        persistent = !text.startsWith("HTTP/1.0");
         headers.clear();
         return Part.HEADER;
     }
 
     private Part readHeader(String text) throws IOException {
-        String[] field = text.toLowerCase(Locale.ROOT).split(":", 2);
-        require(field.length == 2, "header");
-        headers.merge(field[0], field[1].strip(), (first, next) -> first.equals(next) ? first : first + "," + next);
+        if (!field.isEmpty()) {
+            String[] pair = field.toString().toLowerCase(Locale.ROOT).split(":", 2);
+            headers.merge(pair[0].strip(), pair[1].strip(), (old, next) -> old.equals(next) ? old : old + "," + next);
+            field.setLength(0);
+        }
+        if (text.isEmpty()) {
+            return startBody();
+        }
+        require(text.indexOf(':') > 0, "header");
+        field.append(text);
         return Part.HEADER;
+    }
+
+    /** Returns the distinct elements of a header that is a list. */
+    private List<String> elements(String name) {
+        return Stream.of(header(name).split(",")).map(String::strip).filter(one -> !one.isEmpty()).distinct().toList();
     }
 
     private Part startBody() throws IOException {
@@ -117,11 +141,12 @@ final class Reply {
             return Part.END;
         }
         if (headers.containsKey("transfer-encoding")) {
-            require(header("transfer-encoding").equals("chunked"), "transfer encoding");
+            require(elements("transfer-encoding").equals(List.of("chunked")), "transfer encoding");
+            persistent &= !headers.containsKey("content-length"); // a proxy may see another end of the response
             return Part.CHUNK_SIZE;
         }
         if (headers.containsKey("content-length")) {
-            return expect(header("content-length"), 10) ? Part.BODY : Part.END;
+            return expect(String.join(",", elements("content-length")), 10) ? Part.BODY : Part.END;
         }
         missing = Integer.MAX_VALUE;
         return Part.BODY_UNTIL_CLOSE;
@@ -134,7 +159,7 @@ final class Reply {
         } catch (NumberFormatException e) {
             missing = -1;
         }
-        require(missing >= 0 && missing <= MAX_SIZE, "length");
+        require(missing >= 0 && missing <= MAX_SIZE && Character.digit(length.charAt(0), radix) >= 0, "length");
         return missing > 0;
     }
 

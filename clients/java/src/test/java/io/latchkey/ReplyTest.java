@@ -35,6 +35,7 @@ class ReplyTest {
     @Test
     void connectionsThatEnd() throws IOException {
         for (String text : List.of(OK + "\r\nbody", OK + "Connection: Close\r\nContent-Length: 0\r\n\r\n",
+                OK + "Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
                 "HTTP/1.0 204 No Content\r\n\r\n")) {
             Reply reply = new Reply();
             assertTrue(reply.parse(bytes(text)) != reply.endsAtClose(), text);
@@ -47,9 +48,17 @@ class ReplyTest {
         for (String text : List.of("SSH-2.0\r\n", OK + "no colon\r\n", OK + "Content-Length: -1\r\n\r\n",
                 OK + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n", OK + "Content-Length: 99999999999\r\n\r\n",
                 OK + "Transfer-Encoding: gzip\r\n\r\n", CHUNKED + "z\r\n", CHUNKED + "1\r\nab\r\n",
+                OK + "Content-Length: +1\r\n\r\n", CHUNKED + "-0\r\n", "HTTP/1.1 101 Switching Protocols\r\n\r\n",
                 CHUNKED + "7fffffff\r\n", OK + "a: b\r\n".repeat(20_000), OK + "\r\n" + "x".repeat(33 << 20))) {
             assertThrows(IOException.class, () -> new Reply().parse(bytes(text)));
         }
+    }
+
+    @Test
+    void foldedHeaders() throws IOException {
+        Reply reply = new Reply();
+        assertTrue(reply.parse(bytes(OK + "A: b\r\n c\r\n \r\n\tContent-Length: 9\r\nContent-Length:\r\n 1\r\n\r\nx")));
+        assertEquals("b c content-length: 9", reply.header("a"));
     }
 
     private static ByteBuffer bytes(String text) {
