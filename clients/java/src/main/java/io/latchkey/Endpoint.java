@@ -41,8 +41,9 @@ final class Endpoint {
             throw new IllegalArgumentException(invalid, e);
         }
         boolean plain = "http".equalsIgnoreCase(uri.getScheme());
-        if (!plain && !"https".equalsIgnoreCase(uri.getScheme()) || uri.getHost() == null || uri.getPort() > 65535
-                || uri.getPort() == 0 || bare && uri.getPort() < 0 || uri.getQuery() != null
+        Authority authority = Authority.of(uri);
+        if (!plain && !"https".equalsIgnoreCase(uri.getScheme()) || authority == null || authority.port() > 65535
+                || authority.port() == 0 || bare && authority.port() < 0 || uri.getQuery() != null
                 || uri.getFragment() != null) {
             throw new IllegalArgumentException(invalid);
         }

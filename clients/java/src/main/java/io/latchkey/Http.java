@@ -56,7 +56,7 @@ final class Http {
             throw new UncheckedIOException("cannot load the default SSLContext; check the javax.net.ssl properties",
                     new IOException(e));
         }
-        addresses = new Addresses(() -> InetAddress.getAllByName(origin.getHost()));
+        addresses = new Addresses(() -> InetAddress.getAllByName(Authority.of(origin).host()));
     }
 
     static boolean secure(URI url) {
@@ -64,15 +64,16 @@ final class Http {
     }
 
     static int port(URI url) {
-        if (url.getPort() > 0) {
-            return url.getPort();
+        int port = Authority.of(url).port();
+        if (port > 0) {
+            return port;
         }
         return secure(url) ? 443 : 80;
     }
 
     /** Omits the scheme's default port, because a proxy may compare the header with a bare name. */
     static String hostHeader(URI url) {
-        return port(url) == (secure(url) ? 443 : 80) ? url.getHost() : url.getRawAuthority();
+        return Authority.of(url).withoutZone() + (port(url) == (secure(url) ? 443 : 80) ? "" : ":" + port(url));
     }
 
     /** Sends a POST, and reads until the response ends or satisfies {@code enough}. The token may be null. */

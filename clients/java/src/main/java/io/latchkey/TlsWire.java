@@ -5,14 +5,19 @@ import java.net.URI;
 import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
+import java.nio.charset.StandardCharsets;
+import java.security.cert.CertificateParsingException;
+import java.security.cert.X509Certificate;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import javax.net.ssl.SNIHostName;
+import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLEngineResult;
 import javax.net.ssl.SSLEngineResult.HandshakeStatus;
 import javax.net.ssl.SSLParameters;
+import javax.net.ssl.StandardConstants;
 
 /** A wire with TLS. Key exchange and certificate checks run on workers, because they are slow and can block. */
 final class TlsWire extends Wire {
@@ -28,6 +33,8 @@ final class TlsWire extends Wire {
     /** Whether the received bytes are known to lack a whole record. */
     private boolean starved = true;
     private boolean established;
+    /** The JDK's check rejects every name with an underscore, so this class checks those before it sends data. */
+    private boolean unverified;
 
     /** {@code resume} is called when a worker has finished. */
     TlsWire(SocketChannel channel, SSLContext context, URI origin, long order, Runnable resume) {
@@ -50,9 +57,13 @@ final class TlsWire extends Wire {
             }
             HandshakeStatus status = engine == null ? HandshakeStatus.NEED_TASK : engine.getHandshakeStatus();
             established |= status == HandshakeStatus.NOT_HANDSHAKING;
+            if (established && unverified) {
+                verifyName();
+            }
             if (status == HandshakeStatus.NEED_WRAP
                     || status == HandshakeStatus.NOT_HANDSHAKING && output.hasRemaining()) {
-                if (engine.wrap(output, SCRATCH.clear()).getStatus() != SSLEngineResult.Status.OK) {
+                if (engine.wrap(unverified ? NOTHING : output, SCRATCH.clear())
+                        .getStatus() != SSLEngineResult.Status.OK) {
                     return null;
                 }
                 unsent = concat(NOTHING, SCRATCH.flip());
@@ -114,16 +125,28 @@ final class TlsWire extends Wire {
 
     /** The engine never learns the socket's address, so the certificate has to match the URL's host. */
     private void startEngine() throws IOException {
-        String host = origin.getHost().replaceAll("^\\[|[\\].]$", "");
+        String host = Authority.of(origin).tlsName();
+        unverified = host.contains("_");
         engine = context.createSSLEngine(host, Http.port(origin));
         engine.setUseClientMode(true);
         SSLParameters parameters = engine.getSSLParameters();
-        parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        parameters.setEndpointIdentificationAlgorithm(unverified ? null : "HTTPS");
         if (!host.matches("[0-9.]+|.*:.*")) {
-            parameters.setServerNames(List.of(new SNIHostName(host)));
+            byte[] ascii = host.getBytes(StandardCharsets.US_ASCII);
+            parameters.setServerNames(List.of(unverified
+                    ? new SNIServerName(StandardConstants.SNI_HOST_NAME, ascii) { } : new SNIHostName(host)));
         }
         engine.setSSLParameters(parameters);
         engine.beginHandshake();
+    }
+
+    private void verifyName() throws IOException {
+        try {
+            Authority.of(origin).verify((X509Certificate) engine.getSession().getPeerCertificates()[0]);
+        } catch (CertificateParsingException e) {
+            throw new IOException(e);
+        }
+        unverified = false;
     }
 
     private static ByteBuffer concat(ByteBuffer first, ByteBuffer second) {

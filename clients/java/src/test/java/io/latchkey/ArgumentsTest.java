@@ -20,6 +20,7 @@ class ArgumentsTest {
         assertEquals("https://localhost:1", Endpoint.parse("localhost:1", true));
         assertEquals("https://localhost/locks", Endpoint.parse("https://localhost/locks/", false));
         for (String bad : List.of("", "localhost", "localhost:0", "localhost:70000", "localhost:x", "localhost:1,",
+                "a_b", "a_b:0", "a_b:70000", "a_b:x", "a..b:1", "1.2.3.999:1", "::1:2379", "http:///a",
                 "ftp://localhost:1", "http://localhost:1?a", "local host:1", "http://user:secret@localhost:1")) {
             Exception e = assertThrows(IllegalArgumentException.class, () -> LatchkeyClient.create(bad), bad);
             assertFalse(e.getMessage().contains("secret"));
@@ -30,7 +31,8 @@ class ArgumentsTest {
     @Test
     void hostHeaderOmitsTheDefaultPort() {
         Map.of("https://a.test:443/p", "a.test", "http://[::1]:80", "[::1]", "https://a.test", "a.test",
-                "http://a.test:443", "a.test:443", "https://[::1]:80", "[::1]:80")
+                "http://a.test:443", "a.test:443", "https://[::1]:80", "[::1]:80", "http://a_b", "a_b",
+                "http://a_b:1", "a_b:1", "http://[fe80::1%25lo]:1", "[fe80::1]:1")
                 .forEach((url, host) -> assertEquals(host, Http.hostHeader(URI.create(url))));
     }
 

@@ -59,4 +59,14 @@ class NamesTest extends WithServer {
             job.get().close();
         }
     }
+
+    @Test
+    void namesOfDockerSwarmAndIpv6Literals() throws Exception {
+        hosts("127.0.0.1 stack_locks", "127.0.0.1 locks.1.9xyz");
+        for (String host : List.of("stack_locks", "locks.1.9xyz", "[::ffff:127.0.0.1]")) {
+            try (LatchkeyClient named = LatchkeyClient.create(host + ":" + server.port)) {
+                named.lock(name, LONG).close();
+            }
+        }
+    }
 }
