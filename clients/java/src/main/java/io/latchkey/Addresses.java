@@ -14,12 +14,17 @@ final class Addresses {
     /** After this long without a lookup, an address may belong to another host. */
     private static final long STALE = 30 * Clock.SECOND;
     private static final long STALE_WAIT = 100 * Clock.MILLISECOND;
+    /** The time until a lookup that hangs is replaced. It doubles, because each one keeps a thread. */
+    private static final long FIRST_PATIENCE = 2 * Clock.SECOND;
+    private static final long MAX_PATIENCE = 60 * Clock.SECOND;
 
     private final Callable<InetAddress[]> resolver;
     private final List<InetAddress> known = new ArrayList<>();
     private CompletableFuture<Void> lookup = CompletableFuture.completedFuture(null);
     /** Completes when requests no longer wait for the lookup. */
     private CompletableFuture<Void> ready = lookup;
+    private long started;
+    private long patience = FIRST_PATIENCE;
     private long finished = -STALE;
     private String failure = "the DNS lookup has not returned";
 
@@ -42,9 +47,12 @@ final class Addresses {
     /** Starts a lookup in the background if one is due. */
     void refresh() {
         long age = Clock.now() - finished;
-        if (!lookup.isDone() || age < REFRESH) {
+        boolean hung = !lookup.isDone();
+        if (hung ? Clock.now() - started < patience : age < REFRESH) {
             return;
         }
+        patience = hung ? Math.min(2 * patience, MAX_PATIENCE) : FIRST_PATIENCE;
+        started = Clock.now();
         lookup = Loop.offload(Threads.LOOKUPS::execute, resolver).handle((found, error) -> {
             finished = Clock.now();
             if (error == null) {
@@ -54,7 +62,7 @@ final class Addresses {
             }
             return null;
         });
-        if (known.isEmpty() || age >= STALE) {
+        if (known.isEmpty() || age >= STALE && !hung) {
             ready = lookup.acceptEither(Loop.pause(known.isEmpty() ? REFRESH : STALE_WAIT), unused -> { });
         }
     }

@@ -10,6 +10,7 @@ import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import java.util.function.Predicate;
 import javax.net.ssl.SSLContext;
 
@@ -36,11 +37,11 @@ final class Connection {
     private Predicate<Reply> enough;
     private CompletableFuture<Reply> result = CompletableFuture.completedFuture(null);
 
-    /** Starts to connect. The TLS handshake with the lowest order runs first. */
-    Connection(URI origin, InetAddress address, SSLContext tls, long order) throws IOException {
+    /** Starts to connect. The workers run the TLS handshake. */
+    Connection(URI origin, InetAddress address, SSLContext tls, Executor workers) throws IOException {
         this.address = address;
         try {
-            wire = Http.secure(origin) ? new TlsWire(channel, tls, origin, order, this::advance) : new Wire(channel);
+            wire = Http.secure(origin) ? new TlsWire(channel, tls, origin, workers, this::advance) : new Wire(channel);
             key = Loop.register(channel, this::advance);
             channel.setOption(StandardSocketOptions.TCP_NODELAY, true);
             channel.connect(new InetSocketAddress(address, Http.port(origin)));

@@ -34,7 +34,7 @@ final class Election {
                     term = new Term<>(session, campaign(session, value, started), task);
                 } catch (UnavailableException | LockLostException e) {
                     transport.reportNotAcquired(List.of(name), started, e);
-                    Threads.LOG.log(Level.WARNING, () -> "campaigning again for \"" + name + "\": " + e.getMessage());
+                    Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
                 } catch (LatchkeyException | InterruptedException e) {
                     transport.reportNotAcquired(List.of(name), started, e);
                     throw e;
@@ -65,7 +65,7 @@ final class Election {
                 try {
                     read = readOldest(first);
                 } catch (UnavailableException e) {
-                    Threads.LOG.log(Level.WARNING, () -> "cannot observe \"" + name + "\": " + e.getMessage());
+                    Threads.log(Level.WARNING, "cannot observe \"" + name + "\": " + e.getMessage(), null);
                     continue;
                 }
                 Optional<Leader> current = leaderOf(read);

@@ -32,6 +32,7 @@ final class Http {
 
     private final URI origin;
     private final SSLContext tls;
+    private final Handshakes handshakes = new Handshakes();
     /** Newest first, because the connection that worked last is the most likely to be alive. */
     private final Deque<Connection> idle = new ArrayDeque<>();
     /** Null unless a sweep is scheduled. */
@@ -99,7 +100,7 @@ final class Http {
 
     /** Reports whether a new connection would queue for its TLS handshake. */
     boolean congested() {
-        return secure(origin) && Threads.HANDSHAKES.hasBacklog();
+        return handshakes.hasBacklog();
     }
 
     /** Closes the connections that have been idle since a time, and any that the pool has no room for. */
@@ -146,7 +147,7 @@ final class Http {
         }
         try {
             long order = Clock.now() - (request.renews() ? HEAD_START : 0) + (request.blocks() ? HEAD_START : 0);
-            return new Connection(origin, address, tls, order);
+            return new Connection(origin, address, tls, task -> handshakes.execute(task, order));
         } catch (IOException e) {
             throw new CompletionException(e);
         }

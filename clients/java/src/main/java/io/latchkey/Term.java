@@ -30,7 +30,7 @@ final class Term<T, E extends Exception> {
         try {
             thread.start();
         } catch (OutOfMemoryError e) { // the process is at its thread limit, so another candidate should lead
-            Threads.LOG.log(Level.WARNING, () -> "cannot start " + threadName + "; campaigning again: " + e);
+            Threads.log(Level.WARNING, "cannot start " + threadName + "; campaigning again: " + e, null);
             return false;
         }
         try {
@@ -72,7 +72,7 @@ final class Term<T, E extends Exception> {
             completed = failure instanceof Error || !grant.wasLost();
             if (!completed && failure != null) {
                 boolean expected = failure instanceof InterruptedException || failure instanceof LockLostException;
-                Threads.LOG.log(expected ? Level.DEBUG : Level.WARNING, "a leader's task failed after its term ended",
+                Threads.log(expected ? Level.DEBUG : Level.WARNING, "a leader's task failed after its term ended",
                         failure);
             }
         } finally {

@@ -23,18 +23,17 @@ final class Threads {
     private static final long PATIENCE = 20 * Clock.MILLISECOND;
 
     /** Announces losses. An interrupt blocks while it closes its target's channel. */
-    static final Workers NOTICES = new Workers("notice", 0, Integer.MAX_VALUE);
+    static final Workers NOTICES = new Workers("notice", 0);
     /** Runs loss callbacks. */
-    static final Workers CALLBACKS = new Workers("callback", 0, Integer.MAX_VALUE);
+    static final Workers CALLBACKS = new Workers("callback", 0);
     /** Completes the application's futures. */
-    static final Workers RESULTS = new Workers("result", PATIENCE, Integer.MAX_VALUE);
+    static final Workers RESULTS = new Workers("result", PATIENCE);
     /** Runs DNS lookups and credentials callbacks. */
-    static final Workers LOOKUPS = new Workers("lookup", PATIENCE, Integer.MAX_VALUE);
-    /** Runs TLS handshakes. More threads would take CPU time from the loop. */
-    static final Workers HANDSHAKES =
-            new Workers("tls", PATIENCE, Math.max(2, Runtime.getRuntime().availableProcessors() / 2));
+    static final Workers LOOKUPS = new Workers("lookup", PATIENCE);
+    /** Runs the tasks of {@link Handshakes}. */
+    static final Workers HANDSHAKES = new Workers("tls", PATIENCE);
     /** Runs listeners and the logger. */
-    static final Workers EVENTS = new Workers("event", PATIENCE, Integer.MAX_VALUE);
+    static final Workers EVENTS = new Workers("event", PATIENCE);
 
     /** Invariant: its tasks never block or run application code. A busy loop thus delays no loss notice. */
     private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, daemons("timer"));

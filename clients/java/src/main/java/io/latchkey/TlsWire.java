@@ -10,6 +10,7 @@ import java.security.cert.CertificateParsingException;
 import java.security.cert.X509Certificate;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLContext;
@@ -23,7 +24,7 @@ import javax.net.ssl.StandardConstants;
 final class TlsWire extends Wire {
     private final SSLContext context;
     private final URI origin;
-    private final long order;
+    private final Executor workers;
     private final Runnable resume;
     private SSLEngine engine;
     /** A worker owns the engine until this is done. */
@@ -37,11 +38,11 @@ final class TlsWire extends Wire {
     private boolean unverified;
 
     /** {@code resume} is called when a worker has finished. */
-    TlsWire(SocketChannel channel, SSLContext context, URI origin, long order, Runnable resume) {
+    TlsWire(SocketChannel channel, SSLContext context, URI origin, Executor workers, Runnable resume) {
         super(channel);
         this.context = context;
         this.origin = origin;
-        this.order = order;
+        this.workers = workers;
         this.resume = resume;
     }
 
@@ -68,7 +69,7 @@ final class TlsWire extends Wire {
                 }
                 unsent = concat(NOTHING, SCRATCH.flip());
             } else if (status == HandshakeStatus.NEED_TASK || !established && !starved) {
-                work = Loop.offload(task -> Threads.HANDSHAKES.execute(task, order), this::handshake);
+                work = Loop.offload(workers, this::handshake);
                 work.whenComplete((unused, failure) -> resume.run());
             } else if (starved) {
                 ByteBuffer more = super.transfer(NOTHING);

@@ -1,14 +1,13 @@
 package io.latchkey;
 
-import java.util.Comparator;
-import java.util.PriorityQueue;
+import java.util.ArrayDeque;
 import java.util.Queue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 
 /**
- * A thread pool that keeps working at the process's thread limit. It never rejects a task, and keeps one thread while
- * any client is open.
+ * An unbounded thread pool that keeps working at the process's thread limit. It never rejects a task, and keeps one
+ * thread while any client is open.
  */
 final class Workers {
     private static final long GROWTH_INTERVAL = 20 * Clock.MILLISECOND;
@@ -17,20 +16,18 @@ final class Workers {
 
     private final ThreadFactory factory;
     private final long patience;
-    private final int limit;
-    private final Queue<Queued> queue = new PriorityQueue<>(Comparator.comparingLong(Queued::order));
+    private final Queue<Queued> queue = new ArrayDeque<>();
     private int threads;
     private int busy;
     private boolean checkScheduled;
 
-    private record Queued(Runnable task, long order, long since) {
+    private record Queued(Runnable task, long since) {
     }
 
-    /** The pool grows, up to the limit, while a task has waited for {@code patience} nanoseconds. */
-    Workers(String name, long patience, int limit) {
+    /** The pool grows while a task has waited for {@code patience} nanoseconds. */
+    Workers(String name, long patience) {
         factory = Threads.daemons(name);
         this.patience = patience;
-        this.limit = limit;
     }
 
     /** Starts the first thread, or throws OutOfMemoryError. */
@@ -40,21 +37,12 @@ final class Workers {
         }
     }
 
-    void execute(Runnable task) {
-        execute(task, Clock.now());
-    }
-
-    /** The task with the lowest order runs first. */
-    synchronized void execute(Runnable task, long order) {
-        queue.add(new Queued(task, order, Clock.now()));
+    synchronized void execute(Runnable task) {
+        queue.add(new Queued(task, Clock.now()));
         notify();
         if (!checkScheduled) {
             grow();
         }
-    }
-
-    synchronized boolean hasBacklog() {
-        return queue.size() > threads;
     }
 
     private synchronized void grow() {
@@ -73,7 +61,7 @@ final class Workers {
     }
 
     private boolean needsThread() {
-        return queue.size() > threads - busy && threads < limit;
+        return queue.size() > threads - busy;
     }
 
     private boolean overdue() {

@@ -28,4 +28,20 @@ class AddressesTest {
             answers.release();
         }
     }
+
+    @Test
+    void lookupThatHangsIsReplaced() throws Exception {
+        Semaphore hang = new Semaphore(0);
+        Addresses addresses = new Addresses(() -> {
+            if (!hang.hasQueuedThreads()) {
+                hang.acquire();
+            }
+            return new InetAddress[] {InetAddress.getLoopbackAddress()};
+        });
+        try {
+            eventually(() -> new Call<>(new Signal(), abort -> addresses.get(0).handle((one, e) -> e == null)).await());
+        } finally {
+            hang.release();
+        }
+    }
 }

@@ -12,6 +12,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
+import java.security.cert.X509Certificate;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -20,11 +21,16 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.KeyStoreBuilderParameters;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
+import javax.net.ssl.X509TrustManager;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Tag;
@@ -50,7 +56,8 @@ class SecurityTest {
         for (String subject : List.of("/CN=old", "/CN=new")) { // as in a CA rotation; the server uses the last one
             assertEquals(0, new ProcessBuilder("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
                     "ec_paramgen_curve:P-256", "-nodes", "-subj", subject, "-addext",
-                    "subjectAltName=IP:127.0.0.1,DNS:secure.test", "-out", cert, "-keyout", key).start().waitFor());
+                    "subjectAltName=IP:127.0.0.1,DNS:secure.test,DNS:stack_locks,DNS:*.wild.test",
+                    "-out", cert, "-keyout", key).start().waitFor());
             bundle.append(Files.readString(Path.of(cert)));
         }
         tls = trusting(Files.writeString(dir.resolve("bundle"), bundle));
@@ -171,13 +178,15 @@ class SecurityTest {
     @Test
     void waitersLeaveTheHolderItsConnection() throws Exception {
         CountDownLatch unblock = new CountDownLatch(1);
-        try (LatchkeyClient client = builder().login("worker", "secret").build()) {
+        AtomicBoolean hang = new AtomicBoolean();
+        SSLContext slow = checking(() -> Threads.awaitUninterruptibly(unblock, hang.get() ? Clock.FOREVER : 0));
+        try (LatchkeyClient client = builder().tls(slow).login("worker", "secret").build()) {
             Grant grant = client.lock("jobs/burst", TTL);
             long firstExpiry = Clock.now() + grant.remaining().toNanos();
             eventually(() -> Clock.now() + grant.remaining().toNanos() > firstExpiry + TTL.toNanos() / 8);
-            for (int i = 0; i < Runtime.getRuntime().availableProcessors() + 1; i++) { // no handshake can finish
-                Threads.HANDSHAKES.execute(() -> Threads.awaitUninterruptibly(unblock, Clock.FOREVER), Long.MIN_VALUE);
-            }
+            hang.set(true);
+            var resumable = slow.getClientSessionContext();
+            resumable.getIds().asIterator().forEachRemaining(id -> resumable.getSession(id).invalidate());
             for (int i = 0; i < 10; i++) {
                 client.acquireAsync("jobs/burst", WithServer.LONG);
             }
@@ -277,6 +286,73 @@ class SecurityTest {
         try (LatchkeyClient client = LatchkeyClient.builder(Server.shared().address).login("a", "b").build()) {
             assertTrue(client.lock("optional-login", TTL).isHeld());
         }
+    }
+
+    @Test
+    void hungCertificateChecksStopNoOtherHandshake() throws Exception {
+        int count = Math.max(2, Runtime.getRuntime().availableProcessors() / 2);
+        Semaphore hang = new Semaphore(0);
+        AtomicInteger checks = new AtomicInteger();
+        SSLContext hanging = checking(() -> {
+            if (checks.incrementAndGet() <= count) {
+                hang.acquireUninterruptibly();
+            }
+        });
+        try (LatchkeyClient stuck = builder().tls(hanging).login("worker", "secret").build();
+                LatchkeyClient other = builder().login("worker", "secret").build()) {
+            for (int i = 0; i < count; i++) {
+                stuck.acquireAsync("jobs/hung" + i, TTL);
+            }
+            eventually(() -> hang.getQueueLength() == count);
+            assertEquals(List.of(), other.holders("jobs/hung"));
+            assertEquals(List.of(), stuck.holders("jobs/hung"));
+        } finally {
+            hang.release(count);
+        }
+    }
+
+    @Test
+    void nameWithAnUnderscoreIsVerified() throws Exception {
+        NamesTest.hosts("127.0.0.1 stack_locks", "127.0.0.1 a_b.wild.test", "127.0.0.1 stack_other",
+                "127.0.0.1 a_b.c.wild.test");
+        for (String host : List.of("stack_locks", "a_b.wild.test", "[::ffff:127.0.0.1]")) {
+            assertEquals(200, post(host, tls).get().status(), host);
+        }
+        for (String host : List.of("stack_other", "a_b.c.wild.test")) {
+            Exception e = assertThrows(ExecutionException.class, post(host, tls)::get);
+            assertTrue(e.getMessage().contains("matching " + host), e::getMessage);
+        }
+        Exception e = assertThrows(ExecutionException.class, post("stack_locks", null)::get);
+        assertTrue(e.getMessage().contains("certification path"), e::getMessage);
+    }
+
+    private static CompletableFuture<Response> post(String host, SSLContext context) {
+        Endpoint endpoint = new Endpoint(Endpoint.parse(host + ":" + server.port, true), context, null);
+        Request login = Request.login("worker", "secret");
+        return new Call<>(new Signal(), abort -> endpoint.send(new Http.Route(0, false, abort), login)
+                .whenComplete((response, failure) -> endpoint.close())).future();
+    }
+
+    /** Returns a context that runs an action in place of each certificate check. */
+    private static SSLContext checking(Runnable action) throws Exception {
+        SSLContext context = SSLContext.getInstance("TLS");
+        context.init(null, new TrustManager[] {new X509TrustManager() {
+            @Override
+            public void checkClientTrusted(X509Certificate[] chain, String type) {
+                throw new UnsupportedOperationException();
+            }
+
+            @Override
+            public void checkServerTrusted(X509Certificate[] chain, String type) {
+                action.run();
+            }
+
+            @Override
+            public X509Certificate[] getAcceptedIssuers() {
+                return new X509Certificate[0];
+            }
+        }}, null);
+        return context;
     }
 
     private static LatchkeyClient.Builder builder() {
