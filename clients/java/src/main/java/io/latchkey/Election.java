@@ -32,12 +32,12 @@ final class Election {
                 try {
                     session = open(ttl);
                     term = new Term<>(session, campaign(session, value, started), task);
-                } catch (UnavailableException | LockLostException e) {
-                    transport.reportNotAcquired(List.of(name), started, e);
-                    Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
                 } catch (LatchkeyException | InterruptedException e) {
                     transport.reportNotAcquired(List.of(name), started, e);
-                    throw e;
+                    if (!(e instanceof LatchkeyException failure && transport.isTransient(failure))) {
+                        throw e;
+                    }
+                    Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
                 }
                 if (term != null && term.run("latchkey-leader-" + name)) {
                     return term.result();
@@ -64,8 +64,12 @@ final class Election {
                 JsonNode read;
                 try {
                     read = readOldest(first);
-                } catch (UnavailableException e) {
+                } catch (LatchkeyException e) {
+                    if (!transport.isTransient(e)) {
+                        throw e;
+                    }
                     Threads.log(Level.WARNING, "cannot observe \"" + name + "\": " + e.getMessage(), null);
+                    TimeUnit.NANOSECONDS.sleep(Pacing.later(CAMPAIGN_PAUSE));
                     continue;
                 }
                 Optional<Leader> current = leaderOf(read);

@@ -82,6 +82,10 @@ final class Endpoint {
                 .thenApply(Endpoint::hasEvent);
     }
 
+    boolean hasLoggedIn() {
+        return login != null && login.worked;
+    }
+
     void close() {
         closed.fire(LatchkeyException::closed);
         http.close();

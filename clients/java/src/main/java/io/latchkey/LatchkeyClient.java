@@ -195,8 +195,9 @@ public final class LatchkeyClient implements AutoCloseable {
         /**
          * Like {@link #login}, but asks a callback before each login, so that the password can change.
          *
-         * <p>The callback may block, and must be thread-safe. It is interrupted after the request timeout. While it
-         * fails or returns a wrong password, holders and waiters retry for as long as their leases last.
+         * <p>The callback may block, and must be thread-safe. It is interrupted after the request timeout. If it fails
+         * or is slow, the last good credentials stand in. While the password is wrong, holders and waiters retry for as
+         * long as their leases last.
          */
         public Builder credentials(Callable<Credentials> callback) {
             credentials = Objects.requireNonNull(callback, "callback");

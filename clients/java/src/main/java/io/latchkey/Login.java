@@ -1,27 +1,26 @@
 package io.latchkey;
 
-import java.io.IOException;
-import java.util.Objects;
 import java.util.concurrent.Callable;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
+import java.util.function.Function;
 
 /** Logs a client in as rarely as possible, because each login costs a bcrypt hash. It is used on the loop. */
 final class Login {
-    /** A call that hangs must neither prevent the next one nor cost a thread for each retry. */
-    private static final int MAX_CALLS = 4;
+    /** How long a login waits for the callback if it has other credentials to try. */
+    private static final long CALLBACK_PATIENCE = 250 * Clock.MILLISECOND;
 
     /** Whether a rejected login can succeed later with other credentials. */
     final boolean rotates;
     /** Null before the first login. All nodes accept it. */
     String token;
+    /** Whether any login has succeeded. */
+    volatile boolean worked;
 
-    private final Callable<Credentials> callback;
+    private final Function<Signal, CompletableFuture<Credentials>> source;
     private final long timeout;
-    private int calls;
+    /** The newest credentials that the server has not rejected, or null. */
+    private Credentials standIn;
     /** The result of the first open login to end. */
     private CompletableFuture<Response> shared = CompletableFuture.completedFuture(null);
     /** The backoff while a login has no response, as its path may be dead. */
@@ -36,7 +35,8 @@ final class Login {
     }
 
     Login(Callable<Credentials> callback, boolean rotates, long timeout) {
-        this.callback = callback;
+        source = rotates ? new CredentialsCallback(callback, timeout)::call
+                : closed -> Loop.offload(Runnable::run, callback);
         this.rotates = rotates;
         this.timeout = timeout;
     }
@@ -64,7 +64,7 @@ final class Login {
         Runnable stop = () -> abort.fire(() -> new LatchkeyException("the login timed out"));
         Future<?> timer = Loop.after(timeout, stop);
         closed.add(stop);
-        return credentials(abort).thenCompose(user -> sender.send(Request.login(user.user(), user.password()), abort))
+        return choose(source.apply(closed), user -> send(sender, user, abort))
                 .whenComplete((response, failure) -> {
                     timer.cancel(false);
                     closed.remove(stop);
@@ -79,27 +79,34 @@ final class Login {
                 });
     }
 
-    /** The signal interrupts the callback. */
-    private CompletableFuture<Credentials> credentials(Signal abort) {
-        if (rotates && calls == MAX_CALLS) {
-            return CompletableFuture.failedFuture(new IOException("the credentials callback has not returned"));
-        }
-        calls++;
-        FutureTask<Credentials> task = new FutureTask<>(() -> Objects.requireNonNull(callback.call(), "credentials"));
-        abort.add(() -> {
-            if (!task.isDone()) {
-                Threads.NOTICES.execute(() -> task.cancel(true));
+    /** Logs in with the callback's result. If that fails or is slow, it tries the stand-in first. */
+    private CompletableFuture<Response> choose(CompletableFuture<Credentials> fresh,
+            Function<Credentials, CompletableFuture<Response>> send) {
+        return fresh.<Void>handle((user, e) -> null).applyToEither(Loop.pause(CALLBACK_PATIENCE), unused -> standIn)
+                .thenCompose(old -> {
+                    if (old == null || fresh.isDone() && !fresh.isCompletedExceptionally()) {
+                        return fresh.thenCompose(send);
+                    }
+                    return send.apply(old).thenCompose(response -> {
+                        if (response.wrongPassword()) {
+                            return fresh.thenCompose(send);
+                        }
+                        // A callback that is always slow must still be able to change the user.
+                        fresh.thenAccept(late -> standIn = standIn == old ? late : standIn);
+                        return CompletableFuture.completedFuture(response);
+                    });
+                });
+    }
+
+    private CompletableFuture<Response> send(Sender sender, Credentials user, Signal abort) {
+        return sender.send(Request.login(user.user(), user.password()), abort).thenApply(response -> {
+            if (response.status() == 200) {
+                worked = true;
+                standIn = user;
+            } else if (response.wrongPassword() && user.equals(standIn)) {
+                standIn = null;
             }
+            return response;
         });
-        return Loop.offload(rotates ? Threads.LOOKUPS::execute : Runnable::run, () -> {
-            task.run();
-            try {
-                return task.get();
-            } catch (ExecutionException e) {
-                throw new IOException("the credentials callback failed: " + e.getCause(), e);
-            } catch (CancellationException e) {
-                throw new IOException("the credentials callback timed out", e);
-            }
-        }).whenComplete((credentials, failure) -> calls--);
     }
 }

@@ -9,6 +9,8 @@ import java.util.Set;
  * @param sent the {@link Clock} time before the attempt was sent
  */
 record Response(int status, JsonNode body, long sent) {
+    static final String WRONG_PASSWORD = "etcdserver: authentication failed";
+
     private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
     /** These depend on the settings of one node or proxy, and say nothing about a lock. */
     private static final Set<String> MISROUTED = Set.of("host_not_allowed", "origin_not_allowed", "certificate_user");
@@ -27,7 +29,7 @@ record Response(int status, JsonNode body, long sent) {
     }
 
     boolean wrongPassword() {
-        return message().startsWith("etcdserver: authentication failed");
+        return message().startsWith(WRONG_PASSWORD);
     }
 
     boolean retryable() {

@@ -3,7 +3,9 @@ package io.latchkey;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -47,6 +49,8 @@ final class Session {
     /** The cause of {@link #ended} after a release. */
     private final Supplier<LatchkeyException> released = () -> lost("it was released");
     private final AtomicBoolean closing = new AtomicBoolean();
+    /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
+    private final Set<Request> denied = new HashSet<>();
     private volatile Request renewal;
     /** If set, the only thread that can release the lock. */
     private volatile Thread owner;
@@ -143,9 +147,15 @@ final class Session {
         Loop.after(delay, () -> {
             long started = Clock.now();
             transport.send(request, ended, transport.timeout).thenApply(Response::require).whenComplete((body, e) -> {
-                if (e != null) {
+                if (Loop.cause(e) instanceof PermissionDeniedException cause) {
+                    denied.add(request);
+                    transport.failed(cause);
+                    reportFailure(cause);
+                } else if (e != null) {
                     Threads.log(Level.DEBUG, "cannot check " + subject + ": " + Loop.cause(e), null);
-                } else if (!held.test(body)) {
+                } else if (held.test(body)) {
+                    denied.remove(request);
+                } else {
                     lose(lost(TAKEN));
                 }
                 if (!ended.fired()) {
@@ -243,16 +253,9 @@ final class Session {
         }
     }
 
-    /** Retries while the lease may last, because its entries block other clients until then. */
     private void revoke() {
-        transport.send(Request.closeSession(id), transport.closed, Math.max(ttl, transport.timeout))
-                .thenApply(Response::require).whenComplete((body, e) -> {
-                    if (e != null) {
-                        Threads.log(Level.WARNING,
-                                "cannot release " + subject + "; it ends with its lease: " + Loop.cause(e), null);
-                    }
-                    closed.fire(released);
-                });
+        new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout)).run()
+                .thenRun(() -> closed.fire(released));
     }
 
     private void expire() {
@@ -321,7 +324,7 @@ final class Session {
     }
 
     private synchronized void record(long sent) {
-        if (!granted || remaining() > 0) {
+        if (!granted || remaining() > 0 && denied.isEmpty()) {
             renewed = Math.max(renewed, sent);
         }
     }

@@ -131,6 +131,12 @@ class Transport {
         report(names, (listener, name) -> listener.acquireFailed(name, waited, Optional.ofNullable(failure)));
     }
 
+    /** Reports whether a helper should retry. A secret can follow a password change late. */
+    boolean isTransient(LatchkeyException e) {
+        return e instanceof UnavailableException || e instanceof LockLostException
+                || e.getMessage().startsWith(Response.WRONG_PASSWORD) && endpoint(0).hasLoggedIn();
+    }
+
     String lastFailure() {
         return lastFailure;
     }
