@@ -26,7 +26,7 @@ public final class Grant implements AutoCloseable {
     private final Object mutex = new Object();
     private final List<Runnable> callbacks = new ArrayList<>();
     private final Set<Thread> toInterrupt = new HashSet<>();
-    private final Set<Thread> interrupted = new HashSet<>();
+    private final List<Interrupt> interrupts = new ArrayList<>();
     /** Null until a loss. */
     private volatile LockLostException loss;
     private volatile boolean closed;
@@ -125,7 +125,7 @@ public final class Grant implements AutoCloseable {
 
     /**
      * Interrupts the calling thread if the grant is lost, or now if it already is. No interrupt arrives after
-     * {@link #close}. If the same thread closes the grant, that clears an interrupt that is still pending.
+     * {@link #close}. If the same thread closes the grant, that clears this interrupt if it is still pending.
      */
     public void interruptOnLoss() {
         synchronized (mutex) {
@@ -191,9 +191,7 @@ public final class Grant implements AutoCloseable {
             }
             closed = true;
             callbacks.clear();
-            if (interrupted.contains(Thread.currentThread())) {
-                Thread.interrupted();
-            }
+            interrupts.forEach(Interrupt::withdraw);
         }
         session.close();
         if (loss != null) { // waiting for an unreachable cluster would only delay the exception
@@ -226,9 +224,6 @@ public final class Grant implements AutoCloseable {
     }
 
     private void interrupt(Thread thread) {
-        if (!thread.isInterrupted()) { // close must not clear somebody else's interrupt
-            interrupted.add(thread);
-            thread.interrupt();
-        }
+        interrupts.add(new Interrupt(thread));
     }
 }

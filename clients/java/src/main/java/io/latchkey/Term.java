@@ -2,15 +2,21 @@ package io.latchkey;
 
 import java.lang.System.Logger.Level;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
 
 /**
  * One run of a leader's task. The task has a thread of its own, so that the interrupt for a loss cannot be confused
  * with an interrupt of the caller.
  */
 final class Term<T, E extends Exception> {
+    private static final long EXIT_POLL = 100 * Clock.MILLISECOND;
+
     private final Session session;
     private final Grant grant;
     private final LeaderTask<T, E> task;
+    /** Opens when the task has returned or has been told to stop. */
+    private final CountDownLatch ending = new CountDownLatch(1);
     /** Publishes the fields below. */
     private final CountDownLatch returned = new CountDownLatch(1);
     private T value;
@@ -33,11 +39,20 @@ final class Term<T, E extends Exception> {
             Threads.log(Level.WARNING, "cannot start " + threadName + "; campaigning again: " + e, null);
             return false;
         }
+        session.ended.add(ending::countDown);
+        session.evicted.add(ending::countDown);
         try {
-            returned.await();
+            ending.await();
+            while (!returned.await(EXIT_POLL, TimeUnit.NANOSECONDS)) {
+                if (exits(thread)) {
+                    throw new LatchkeyException("the leader's task called System.exit");
+                }
+            }
         } catch (InterruptedException e) {
             grant.cancel("the thread that called lead was interrupted");
-            Threads.awaitUninterruptibly(returned, Clock.FOREVER);
+            do {
+                Threads.awaitUninterruptibly(returned, Clock.now() + EXIT_POLL);
+            } while (returned.getCount() > 0 && !exits(thread));
             session.closeAndWait(Clock.FOREVER);
             throw e;
         }
@@ -60,6 +75,11 @@ final class Term<T, E extends Exception> {
         return value;
     }
 
+    /** Reports whether a thread is in System.exit. It never returns, and waits for hooks that may wait for it. */
+    private static boolean exits(Thread thread) {
+        return Stream.of(thread.getStackTrace()).anyMatch(frame -> frame.getClassName().equals("java.lang.Shutdown"));
+    }
+
     private void work() {
         try {
             grant.interruptOnLoss();
@@ -77,6 +97,7 @@ final class Term<T, E extends Exception> {
             }
         } finally {
             returned.countDown();
+            ending.countDown();
         }
     }
 }
