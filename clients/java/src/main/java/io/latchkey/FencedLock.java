@@ -10,9 +10,9 @@ import java.util.concurrent.locks.Lock;
 /**
  * A Latchkey lock as a {@link Lock}. See {@link LatchkeyClient#newLock}.
  *
- * <p>It is reentrant per thread and instance. Unlike a local lock it can be lost: a reentrant call and the last
- * {@link #unlock} then throw {@link LockLostException}. If a thread ends while it holds the lock, the client
- * releases it.
+ * <p>It is reentrant per thread and instance. Unlike a local lock it can be lost. The thread's next attempt to lock
+ * it then throws {@link LockLostException}, and a further one acquires it again. The last {@link #unlock} of the lost
+ * hold throws too. If a thread ends while it holds the lock, the client releases it.
  */
 public final class FencedLock implements Lock {
     /** Updated before each release and after each acquire, for the memory ordering that Lock requires. */
@@ -26,9 +26,17 @@ public final class FencedLock implements Lock {
     private static final class Hold {
         final Grant grant;
         long count = 1;
+        boolean lossReported;
+        /** An earlier hold that was lost and not unlocked, or null. An enclosing block may still unlock it. */
+        Hold outer;
 
-        Hold(Grant grant) {
+        Hold(Grant grant, Hold outer) {
             this.grant = grant;
+            this.outer = outer;
+            if (outer != null && outer.outer != null) { // a thread that never unlocks must not build a chain
+                outer.count += outer.outer.count;
+                outer.outer = null;
+            }
         }
     }
 
@@ -45,6 +53,19 @@ public final class FencedLock implements Lock {
      */
     public Grant grant() {
         return hold().grant;
+    }
+
+    /**
+     * Reports whether the calling thread has locked this instance, and has not lost it. It makes no request. After it
+     * has returned false, the thread can acquire the lock again without an {@link #unlock} or an exception.
+     */
+    public boolean isHeldByCurrentThread() {
+        Hold hold = holds.get();
+        if (hold == null) {
+            return false;
+        }
+        hold.lossReported = !hold.grant.isHeld();
+        return !hold.lossReported;
     }
 
     @Override
@@ -81,7 +102,11 @@ public final class FencedLock implements Lock {
     public void unlock() {
         Hold hold = hold();
         if (--hold.count == 0) {
-            holds.remove();
+            if (hold.outer == null) {
+                holds.remove();
+            } else {
+                holds.set(hold.outer);
+            }
             ORDER.incrementAndGet();
             hold.grant.close();
         }
@@ -103,16 +128,23 @@ public final class FencedLock implements Lock {
 
     private boolean reenter() {
         Hold hold = holds.get();
-        if (hold != null) {
-            hold.grant.check();
-            hold.count++;
+        if (hold == null) {
+            return false;
         }
-        return hold != null;
+        if (hold.lossReported) {
+            hold.grant.revokeLost();
+            return false;
+        }
+        if (!isHeldByCurrentThread()) {
+            hold.grant.check();
+        }
+        hold.count++;
+        return true;
     }
 
     private boolean enter(Optional<Grant> grant) {
         ORDER.incrementAndGet();
-        grant.map(Hold::new).ifPresent(holds::set);
+        grant.ifPresent(granted -> holds.set(new Hold(granted, holds.get())));
         return grant.isPresent();
     }
 

@@ -169,6 +169,16 @@ public final class Grant implements AutoCloseable {
         lose(session.lost(reason));
     }
 
+    /** Ends the lease of a lost grant, which may still block the lock. A later {@link #close} still throws. */
+    void revokeLost() {
+        session.closeAndWait(Session.CLEANUP_WAIT);
+    }
+
+    /** Like {@link #isHeld}, but it announces no loss, and so never blocks. */
+    boolean isLeased() {
+        return !closed && loss == null && !session.evicted.fired() && session.remaining() > 0;
+    }
+
     boolean wasLost() {
         isHeld();
         synchronized (mutex) {

@@ -77,7 +77,7 @@ final class Http {
         return Authority.of(url).withoutZone() + (port(url) == (secure(url) ? 443 : 80) ? "" : ":" + port(url));
     }
 
-    /** Sends a POST, and reads until the response ends or satisfies {@code enough}. The token may be null. */
+    /** Sends a request, and reads until the response ends or satisfies {@code enough}. The token may be null. */
     CompletableFuture<Reply> post(Route route, Request request, String token, Predicate<Reply> enough) {
         return addresses.get(route.address()).thenCompose(address -> {
             route.abort().check();
@@ -119,8 +119,10 @@ final class Http {
     }
 
     private ByteBuffer encode(Request request, String token) {
-        byte[] body = request.body().toString().getBytes(StandardCharsets.UTF_8);
-        byte[] head = ("POST " + origin.getRawPath() + request.path() + " HTTP/1.1\r\nHost: " + hostHeader(origin)
+        boolean get = request.body().isEmpty();
+        byte[] body = get ? new byte[0] : request.body().toString().getBytes(StandardCharsets.UTF_8);
+        byte[] head = ((get ? "GET " : "POST ") + origin.getRawPath() + request.path()
+                + " HTTP/1.1\r\nHost: " + hostHeader(origin)
                 + "\r\nUser-Agent: latchkey-java\r\nContent-Type: application/json\r\nContent-Length: " + body.length
                 + (token == null ? "" : "\r\nAuthorization: " + token) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
         return ByteBuffer.allocate(head.length + body.length).put(head).put(body).flip();

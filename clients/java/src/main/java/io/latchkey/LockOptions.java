@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
 import java.util.List;
@@ -89,6 +90,13 @@ public final class LockOptions {
         }
         Bounds changed = new Bounds(Clock.nanos(duration), bounds.most());
         return new LockOptions(ttl, clientId, shared, permits, capacity, metadata, changed);
+    }
+
+    /** Returns the mode and permits of a queue entry. */
+    static LockOptions modeOf(JsonNode entry) {
+        int of = entry.path("of").asInt();
+        return new LockOptions(0, null, of == 0 && entry.path("mode").asText().equals("shared"),
+                entry.path("permits").asInt(), of, "", Bounds.NONE);
     }
 
     static long positive(Duration duration, String what) {

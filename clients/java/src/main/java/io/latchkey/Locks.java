@@ -2,22 +2,21 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.latchkey.Nesting.Held;
+import io.latchkey.Nesting.Identity;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
 import java.util.SortedMap;
 import java.util.StringJoiner;
 import java.util.TreeMap;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
@@ -33,14 +32,7 @@ final class Locks {
     private final Sessions sessions;
     private final String idPrefix;
     private final AtomicLong requests = new AtomicLong();
-    /** The grants with an explicit client ID. The server does not detect a client that waits for itself. */
-    private final Map<Identity, Set<Held>> held = new ConcurrentHashMap<>();
-
-    private record Identity(Thread thread, String clientId) {
-    }
-
-    private record Held(List<String> names, LockOptions options, Grant grant) {
-    }
+    private final Nesting nesting;
 
     /** The calling thread, and whether only it can release the locks. An asynchronous call has no thread. */
     record Caller(Thread thread, boolean owns) {
@@ -60,6 +52,7 @@ final class Locks {
     Locks(Transport transport, Sessions sessions) {
         this.transport = transport;
         this.sessions = sessions;
+        nesting = new Nesting(transport);
         // InetAddress.getLocalHost can block on DNS.
         String host = Objects.requireNonNullElse(System.getenv("HOSTNAME"), "java");
         idPrefix = host.substring(0, Math.min(host.length(), 64)) + ":" + ProcessHandle.current().pid() + ":"
@@ -109,7 +102,7 @@ final class Locks {
         Order order = new Order(names, Objects.requireNonNull(options, "options"), caller, now, now + wait);
         try {
             if (wait > 0) {
-                checkNesting(order.identity(), names, options);
+                nesting.check(order.identity(), names, options);
             }
         } catch (DeadlockException e) {
             transport.reportNotAcquired(names, now, e);
@@ -145,7 +138,7 @@ final class Locks {
                 return session.close(Session.CLEANUP_WAIT).thenCompose(unused -> outcome);
             }
             if (order.options().clientId != null && order.caller().thread() != null) {
-                remember(order.identity(), new Held(order.names(), order.options(), grant.get()), session);
+                nesting.remember(order.identity(), new Held(order.names(), order.options(), grant.get()), session);
             }
             return outcome;
         }).thenCompose(next -> next);
@@ -162,6 +155,9 @@ final class Locks {
             body.put("lock_key", names.get(0));
         } else {
             names.forEach(body.putArray("keys")::add);
+        }
+        if (order.deadline() > order.started()) {
+            names.forEach(name -> nesting.watch(order.identity(), name, session, Pacing.FIRST_PAUSE));
         }
         return send(session, body, order.deadline()).thenCompose(response -> {
             if (response.body().has("deadlock")) {
@@ -219,29 +215,5 @@ final class Locks {
             cycle.add(entry.path("client_id") + " waits for " + entry.path("lock_key"));
         }
         return new DeadlockException(cycle.toString(), response.code());
-    }
-
-    private void checkNesting(Identity identity, List<String> names, LockOptions options) {
-        Set<Held> grants = held.getOrDefault(identity, Set.of());
-        for (String name : names) {
-            List<LockOptions> own = grants.stream().filter(outer -> outer.names().contains(name))
-                    .filter(outer -> outer.grant().isHeld()).map(Held::options).toList();
-            if (!options.fitsWith(own)) {
-                throw new DeadlockException("this thread already holds lock \"" + name + "\" as client \""
-                        + identity.clientId() + "\" and would wait for itself; release it first", null);
-            }
-        }
-    }
-
-    private void remember(Identity identity, Held entry, Session session) {
-        held.compute(identity, (key, present) -> {
-            Set<Held> entries = present == null ? ConcurrentHashMap.newKeySet() : present;
-            entries.add(entry);
-            return entries;
-        });
-        session.ended.add(() -> held.computeIfPresent(identity, (key, entries) -> {
-            entries.remove(entry);
-            return entries.isEmpty() ? null : entries;
-        }));
     }
 }

@@ -2,11 +2,13 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.nio.charset.StandardCharsets;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.function.Predicate;
 
 /**
- * A POST that is safe to repeat.
+ * An idempotent request. It is a GET if its body is empty, and otherwise a POST.
  *
  * @param success tells Latchkey's 200 response from that of another service at the same address
  * @param rank an initial request has nothing to lose, so it queues last and does not wait for a new password
@@ -67,6 +69,11 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
     static Request validate(String name, long token) {
         return new Request("/api/v1/locks/validate", Json.object().put("lock_key", name).put("fencing_token", token),
                 r -> r.path("valid").isBoolean() && r.has("holders"));
+    }
+
+    static Request inspect(String name) {
+        String escaped = HexFormat.of().withPrefix("%").formatHex(name.getBytes(StandardCharsets.UTF_8));
+        return new Request("/api/v1/locks/" + escaped, Json.object(), r -> r.path("waiters").isArray()).asStep();
     }
 
     static Request range(ObjectNode body) {

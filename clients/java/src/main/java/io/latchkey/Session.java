@@ -329,6 +329,10 @@ final class Session {
         }
     }
 
+    synchronized boolean waits() {
+        return !granted && !ended.fired();
+    }
+
     /** Ends the session unless it is a holder's, and reports whether it has ended. */
     synchronized boolean failWaiter(Supplier<LatchkeyException> cause) {
         if (!granted) {

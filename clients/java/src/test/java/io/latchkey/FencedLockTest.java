@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
@@ -57,5 +58,59 @@ class FencedLockTest extends WithServer {
     void releasedIfItsThreadEnds() throws Exception {
         assertTrue(Job.start(client.newLock(name, LockOptions.ttl(SHORT_TTL))::tryLock).get());
         eventually(() -> client.holders(name).isEmpty());
+    }
+
+    @Test
+    void lossIsReportedOnceWithoutAnUnlock() throws Exception {
+        FencedLock lock = client.newLock(name, LockOptions.ttl(SHORT_TTL));
+        lock.lock();
+        server.forceRelease(name, lock.grant().token());
+        eventually(() -> !lock.grant().isHeld());
+        assertThrows(LockLostException.class, lock::lock);
+        assertTrue(lock.tryLock());
+        lock.grant().check();
+        lock.unlock();
+        assertEquals(List.of(), client.holders(name));
+        assertThrows(LockLostException.class, lock::unlock, "an outer block must not pass for exclusive");
+        assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    @Test
+    void secondInstanceAfterAWaiterForTheFirst() throws Exception {
+        name += "/nested";
+        for (List<LockOptions> modes : List.of(List.of(LONG.shared(), LONG),
+                List.of(LONG.permits(1, 3), LONG.permits(3, 3)))) {
+            FencedLock first = client.newLock(name, modes.get(0));
+            FencedLock second = client.newLock(name, modes.get(0));
+            first.lock();
+            second.lock();
+            second.unlock();
+            Job<Grant> writer = Job.start(() -> client.lock(name, modes.get(1)));
+            server.awaitWaiters(name, 1);
+            assertThrows(DeadlockException.class, () -> second.tryLock(10, TimeUnit.SECONDS));
+            first.unlock();
+            writer.get().close();
+        }
+    }
+
+    @Test
+    void waitForAnotherHoldersPermitIsNoDeadlock() throws Exception {
+        LockOptions one = LONG.permits(1, 2);
+        client.lock(name, one);
+        client.newLock(name, one).lock();
+        Job.start(() -> client.lock(name, one));
+        server.awaitWaiters(name, 1);
+        assertFalse(client.newLock(name, one).tryLock(500, TimeUnit.MILLISECONDS));
+    }
+
+    @Test
+    void isHeldByCurrentThreadReportsALoss() throws Exception {
+        FencedLock lock = client.newLock(name, LONG.holdAtMost(Duration.ofMillis(700)));
+        for (int i = 0; i < 3; i++) {
+            lock.lock();
+            assertTrue(lock.isHeldByCurrentThread());
+            assertFalse(Job.start(lock::isHeldByCurrentThread).get());
+            eventually(() -> !lock.isHeldByCurrentThread());
+        }
     }
 }
