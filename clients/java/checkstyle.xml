@@ -53,7 +53,7 @@
     </module>
     <module name="RegexpSinglelineJava">
       <property name="id" value="helpingCall"/>
-      <property name="format" value="\.join\(\)|::join\b|\b(result|future|outcome)(\(\))?\.get\(|\.(then\w+|handle|whenComplete|supply|run)Async\(|\.parallel\w*\(|\bnewWorkStealingPool\("/>
+      <property name="format" value="(?&lt;!super)\.join\(\)|::join\b|\b(result|future|outcome)(\(\))?\.get\(|(?&lt;!super)\.(then\w+|handle|whenComplete|supply|run)Async\(|\.parallel\w*\(|\bnewWorkStealingPool\("/>
       <property name="ignoreComments" value="true"/>
       <property name="message" value="This wait can run tasks of the application. Use Call."/>
     </module>

@@ -1,6 +1,5 @@
 package io.latchkey;
 
-import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
@@ -67,9 +66,15 @@ final class Call<T> {
 
     /** Returns a future for the application. Completing it in any way aborts the operation. */
     CompletableFuture<T> future() {
-        Pending future = new Pending();
-        future.whenComplete((result, error) -> stop()); // completeAsync and the obtrude methods bypass the overrides
-        start(() -> Threads.RESULTS.execute(future::deliver));
+        CompletableFuture<T> future = new CompletableFuture<>();
+        future.whenComplete((result, error) -> stop());
+        start(() -> Threads.RESULTS.execute(() -> {
+            if (failure != null) {
+                future.completeExceptionally(failure);
+            } else if (!future.complete(value)) {
+                discard.accept(value);
+            }
+        }));
         return future;
     }
 
@@ -100,43 +105,5 @@ final class Call<T> {
             throw new IllegalStateException("the client failed", failure);
         }
         return value;
-    }
-
-    /** Aborts the operation before the application's continuations run, because they may block. */
-    private final class Pending extends CompletableFuture<T> {
-        /** Keeps the abort's failure from overtaking the application's own result. */
-        private volatile boolean abandoned;
-
-        @Override
-        public boolean cancel(boolean interrupt) {
-            abandon();
-            return super.cancel(interrupt);
-        }
-
-        @Override
-        public boolean complete(T result) {
-            abandon();
-            return super.complete(result);
-        }
-
-        @Override
-        public boolean completeExceptionally(Throwable error) {
-            Objects.requireNonNull(error, "error");
-            abandon();
-            return super.completeExceptionally(error);
-        }
-
-        private void abandon() {
-            abandoned = true;
-            stop();
-        }
-
-        private void deliver() {
-            if (failure == null && (abandoned || !super.complete(value))) {
-                discard.accept(value);
-            } else if (failure != null && !abandoned) {
-                super.completeExceptionally(failure);
-            }
-        }
     }
 }

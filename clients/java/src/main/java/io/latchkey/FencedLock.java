@@ -144,7 +144,7 @@ public final class FencedLock implements Lock {
 
     private boolean enter(Optional<Grant> grant) {
         ORDER.incrementAndGet();
-        grant.ifPresent(granted -> holds.set(new Hold(granted, holds.get())));
+        grant.ifPresent(granted -> holds.set(new Hold(granted.receive(), holds.get())));
         return grant.isPresent();
     }
 

@@ -186,6 +186,15 @@ public final class Grant implements AutoCloseable {
         }
     }
 
+    /** Passes the grant to the application. If it is already lost, this releases it and throws. */
+    Grant receive() {
+        if (!isHeld()) {
+            abandon();
+            check();
+        }
+        return this;
+    }
+
     /** Releases a grant that the application has not received. */
     void abandon() {
         closed = true;

@@ -67,14 +67,14 @@ public final class LatchkeyClient implements AutoCloseable {
      * The loss of one is the loss of the grant.
      */
     public Grant lockAll(Collection<String> names, LockOptions options) throws InterruptedException {
-        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.current(false)).await();
+        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.current(false)).await().receive();
     }
 
     /** Like {@link #lockAll}, but returns empty, with none of the locks, if one stays busy for {@code wait}. */
     public Optional<Grant> tryLockAll(Collection<String> names, LockOptions options, Duration wait)
             throws InterruptedException {
         return locks.tryAcquire(Locks.checkNames(names), options, Clock.nanos(Objects.requireNonNull(wait, "wait")),
-                Locks.Caller.current(false)).await();
+                Locks.Caller.current(false)).await().map(Grant::receive);
     }
 
     /** Like {@link #acquireAsync(String, LockOptions)}, for an exclusive lock. */
@@ -86,7 +86,8 @@ public final class LatchkeyClient implements AutoCloseable {
      * Like {@link #lock}, but the wait occupies no thread. Continuations run on threads that renew no lease.
      *
      * <p>If the application cancels or completes the future, as {@code orTimeout} does, the waiter leaves the queue and
-     * a late grant is released. Cancelling a future that is derived from it has no such effect.
+     * a late grant is released. The client also releases a grant that no thread or continuation waits for: one TTL
+     * after the grant, or a second after a wait has timed out. A later use of the future acquires the lock again.
      */
     public CompletableFuture<Grant> acquireAsync(String name, LockOptions options) {
         return acquireAllAsync(List.of(name), options);
@@ -99,14 +100,14 @@ public final class LatchkeyClient implements AutoCloseable {
 
     /** Like {@link #lockAll}, with a future as in {@link #acquireAsync(String, LockOptions)}. */
     public CompletableFuture<Grant> acquireAllAsync(Collection<String> names, LockOptions options) {
-        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.ASYNC).future();
+        return locks.acquireAsync(Locks.checkNames(names), options);
     }
 
     /** Like {@link #tryLockAll}, with a future as in {@link #acquireAsync(String, LockOptions)}. */
     public CompletableFuture<Optional<Grant>> tryAcquireAllAsync(Collection<String> names, LockOptions options,
             Duration wait) {
-        return locks.tryAcquire(Locks.checkNames(names), options, Clock.nanos(Objects.requireNonNull(wait, "wait")),
-                Locks.Caller.ASYNC).future();
+        return locks.tryAcquireAsync(Locks.checkNames(names), options,
+                Clock.nanos(Objects.requireNonNull(wait, "wait")));
     }
 
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for a name. It makes no request. */

@@ -86,6 +86,17 @@ final class Locks {
         return new Call<>(sessions.closing, abort -> runUntilGranted(order, abort), Grant::abandon);
     }
 
+    CompletableFuture<Grant> acquireAsync(List<String> names, LockOptions options) {
+        return new Acquisition<>(() -> acquire(names, options, Caller.ASYNC), Optional::of, sessions.closing,
+                Objects.requireNonNull(options, "options").ttl).start();
+    }
+
+    CompletableFuture<Optional<Grant>> tryAcquireAsync(List<String> names, LockOptions options, long wait) {
+        long deadline = Clock.now() + wait;
+        return new Acquisition<>(() -> tryAcquire(names, options, Math.max(0, deadline - Clock.now()), Caller.ASYNC),
+                grant -> grant, sessions.closing, Objects.requireNonNull(options, "options").ttl).start();
+    }
+
     List<Holder> holders(String name) throws InterruptedException {
         // Validation lists the holders for any token. Unlike inspection it omits the waiters, and has no name in its
         // path that a proxy could normalize.
