@@ -2,6 +2,7 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.latchkey.LockLostException.Reason;
 import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Map;
@@ -95,7 +96,7 @@ final class Election {
         Request create = Request.create(key, value, session.lease()).asStep();
         Response created = transport.call(create, session.ended);
         if (created.gone()) {
-            throw session.lost(Session.TAKEN);
+            throw session.lost(created, Session.TAKEN);
         }
         long token = created.require().findPath("create_revision").asLong();
         // The candidate itself, and its predecessor.
@@ -111,7 +112,7 @@ final class Election {
                     continue; // the candidate keeps its position while its lease lasts
                 }
                 if (tokenOf(read) != token) {
-                    throw session.lost(Session.TAKEN);
+                    throw session.lost(Reason.TAKEN, Session.TAKEN);
                 }
                 if (read.path("kvs").size() == 1) {
                     break;

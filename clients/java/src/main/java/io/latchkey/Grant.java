@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import io.latchkey.LockLostException.Reason;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -98,7 +99,7 @@ public final class Grant implements AutoCloseable {
     public void check() {
         if (!isHeld()) {
             synchronized (mutex) {
-                throw loss == null ? session.lost("it was released") : LockLostException.from(loss);
+                throw loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
             }
         }
     }
@@ -166,7 +167,7 @@ public final class Grant implements AutoCloseable {
 
     /** Tells the holder to stop, as a loss does, but leaves the renewals running. */
     void cancel(String reason) {
-        lose(session.lost(reason));
+        lose(session.lost(Reason.RELEASED, reason));
     }
 
     /** Ends the lease of a lost grant, which may still block the lock. A later {@link #close} still throws. */

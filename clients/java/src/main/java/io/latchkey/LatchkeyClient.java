@@ -6,6 +6,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
@@ -136,6 +137,25 @@ public final class LatchkeyClient implements AutoCloseable {
             throws E, InterruptedException {
         return new Election(transport, sessions, election).lead(
                 Json.checkText(value, "value"), LockOptions.positive(ttl, "ttl"), Objects.requireNonNull(task, "task"));
+    }
+
+    /** Campaigns as {@link #lead} does, but in the background. It returns at once. */
+    public Candidate elect(String election, String value, Duration ttl) {
+        return elect(election, value, ttl, token -> { });
+    }
+
+    /**
+     * Like {@link #elect(String, String, Duration)}, with a callback.
+     *
+     * @param onChange alternately gets a term's fencing token and, after that term, an empty value. It runs on another
+     *     thread, one call at a time, and may block, throw or use the candidate.
+     */
+    public Candidate elect(String election, String value, Duration ttl, Consumer<OptionalLong> onChange) {
+        Election helper = new Election(transport, sessions, election);
+        Json.checkText(value, "value");
+        long nanos = LockOptions.positive(ttl, "ttl");
+        return new Candidate(election, task -> helper.lead(value, nanos, task), sessions.closing,
+                Objects.requireNonNull(onChange, "onChange")).start();
     }
 
     /** Returns the leader of an election, if there is one. The result can be outdated when it arrives. */

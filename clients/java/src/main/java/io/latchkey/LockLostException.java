@@ -7,21 +7,38 @@ package io.latchkey;
 public final class LockLostException extends LatchkeyException {
     private static final long serialVersionUID = 1L;
 
-    private final boolean holdLimit;
+    private final Reason reason;
 
-    LockLostException(String message, String code, boolean holdLimit) {
+    /** The cause of a loss. */
+    public enum Reason {
+        /** The lease was not renewed in time, or the session is gone. */
+        EXPIRED,
+        /** The queue entry was force-released or deleted. */
+        TAKEN,
+        /** {@link LockOptions#holdAtMost} elapsed. */
+        HOLD_LIMIT,
+        /** This process gave up the lock, for example by closing the client. */
+        RELEASED
+    }
+
+    LockLostException(String message, String code, Reason reason) {
         super(message, code);
-        this.holdLimit = holdLimit;
+        this.reason = reason;
+    }
+
+    /** Returns the cause of the loss. */
+    public Reason reason() {
+        return reason;
     }
 
     /** Reports whether the cause is {@link LockOptions#holdAtMost}. */
     public boolean holdLimitReached() {
-        return holdLimit;
+        return reason == Reason.HOLD_LIMIT;
     }
 
     /** Returns a new exception, because try-with-resources cannot add one to itself as suppressed. */
     static LockLostException from(LatchkeyException cause) {
         return new LockLostException(cause.getMessage(), cause.errorCode().orElse(null),
-                cause instanceof LockLostException lost && lost.holdLimit);
+                cause instanceof LockLostException lost ? lost.reason : Reason.RELEASED);
     }
 }

@@ -179,7 +179,7 @@ final class Locks {
                 return CompletableFuture.completedFuture(Optional.empty());
             }
             if (response.gone()) {
-                throw session.lost(response.message(), response.code());
+                throw session.lost(response, response.message());
             }
             return hold(session, order, clientId, response.require()).thenApply(Optional::of);
         });

@@ -1,6 +1,7 @@
 package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import io.latchkey.LockLostException.Reason;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.HashSet;
@@ -47,7 +48,7 @@ final class Session {
     private final long ttl;
     private final long interval;
     /** The cause of {@link #ended} after a release. */
-    private final Supplier<LatchkeyException> released = () -> lost("it was released");
+    private final Supplier<LatchkeyException> released = () -> lost(Reason.RELEASED, "it was released");
     private final AtomicBoolean closing = new AtomicBoolean();
     /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
     private final Set<Request> denied = new HashSet<>();
@@ -156,7 +157,7 @@ final class Session {
                 } else if (held.test(body)) {
                     denied.remove(request);
                 } else {
-                    lose(lost(TAKEN));
+                    lose(lost(Reason.TAKEN, TAKEN));
                 }
                 if (!ended.fired()) {
                     monitor(request, held, started + Pacing.earlier(interval) - Clock.now());
@@ -165,19 +166,20 @@ final class Session {
         });
     }
 
-    LockLostException lost(String reason) {
-        return lost(reason, null);
+    LockLostException lost(Reason reason, String detail) {
+        return new LockLostException(subject + " is not held: " + detail, null, reason);
     }
 
-    LockLostException lost(String reason, String code) {
-        return new LockLostException(subject + " is not held: " + reason, code, false);
+    LockLostException lost(Response gone, String detail) {
+        return new LockLostException(subject + " is not held: " + detail, gone.code(),
+                gone.sessionGone() ? Reason.EXPIRED : Reason.TAKEN);
     }
 
     /** Ends the session if its time has run out. A process that was paused calls this before any timer does. */
     boolean checkExpiry() {
         if (remaining() == 0 && !ended.fired()) {
-            lose(expiry() >= giveUpAt ? new LockLostException(subject + " is not held: holdAtMost elapsed", null, true)
-                    : lost("its lease was not renewed in time; last failure: " + transport.lastFailure()));
+            lose(expiry() >= giveUpAt ? lost(Reason.HOLD_LIMIT, "holdAtMost elapsed") : lost(Reason.EXPIRED,
+                    "its lease was not renewed in time; last failure: " + transport.lastFailure()));
         }
         return ended.fired();
     }
@@ -245,7 +247,7 @@ final class Session {
 
     /** Closes the session because its client closes. A leader closes it itself, after its task has returned. */
     void evict() {
-        evicted.fire(() -> lost("the client was closed"));
+        evicted.fire(() -> lost(Reason.RELEASED, "the client was closed"));
         Thread running = task;
         if (running == null || running == Thread.currentThread()) {
             failWaiter(LatchkeyException::closed);
@@ -289,14 +291,14 @@ final class Session {
         if (thread != null && !thread.isAlive()) {
             owner = null;
             Threads.NOTICES.execute(() -> {
-                evicted.fire(() -> lost("its thread ended without unlocking it"));
+                evicted.fire(() -> lost(Reason.RELEASED, "its thread ended without unlocking it"));
                 close();
             });
         }
         Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(interval, null)));
         transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::reportFailure)).thenAccept(response -> {
             if (response.gone()) {
-                lose(lost(TAKEN, response.code()));
+                lose(lost(response, TAKEN));
                 return;
             }
             response.require();

@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
@@ -35,6 +36,7 @@ public final class ContractWorker {
     private final BlockingQueue<String> exits = new LinkedBlockingQueue<>();
     private final Map<String, String> options = new HashMap<>();
     private final CompletableFuture<Void> inputEnded = new CompletableFuture<>();
+    private final CompletableFuture<Candidate> elected = new CompletableFuture<>();
     private volatile boolean closing;
     private boolean exiting;
 
@@ -67,6 +69,8 @@ public final class ContractWorker {
                 case "start" -> work.start();
                 case "cancel" -> work.interrupt();
                 case "close" -> worker.close();
+                case "ask" -> System.out.println("token " + worker.elected.join().token().orElse(0));
+                case "step_down" -> worker.elected.join().stepDown();
                 default -> worker.exits.add(command);
             }
         }
@@ -78,6 +82,7 @@ public final class ContractWorker {
     private void close() {
         closing = true;
         client.close();
+        exits.add("closed");
     }
 
     private void work(String mode) {
@@ -85,6 +90,8 @@ public final class ContractWorker {
             switch (mode) {
                 case "lock" -> lock();
                 case "lead" -> client.lead(name, id, ttl, this::lead);
+                case "elect" -> elect();
+                case "schedule" -> schedule();
                 case "fleet" -> fleet();
                 case "burst" -> burst();
                 default -> throw new IllegalArgumentException("unknown mode " + mode);
@@ -122,9 +129,10 @@ public final class ContractWorker {
         how = millis("hold_at_most_ms").map(how::holdAtMost).orElse(how);
         how = millis("hold_at_least_ms").map(how::holdAtLeast).orElse(how);
         Optional<Duration> wait = millis("wait_ms");
+        List<String> names = List.of(name, options.getOrDefault("also", name));
         for (int left = Integer.parseInt(options.getOrDefault("attempts", "1")); left > 0; left--) {
-            Optional<Grant> grant =
-                    wait.isEmpty() ? Optional.of(client.lock(name, how)) : client.tryLock(name, how, wait.get());
+            Optional<Grant> grant = wait.isEmpty() ? Optional.of(client.lockAll(names, how))
+                    : client.tryLockAll(names, how, wait.get());
             if (grant.isPresent()) {
                 hold(grant.get());
                 return;
@@ -135,7 +143,7 @@ public final class ContractWorker {
 
     private void hold(Grant grant) throws InterruptedException, Thrown {
         try (grant) {
-            System.out.println("acquired " + grant.token());
+            System.out.println("acquired " + grant.token(name));
             grant.onLoss(() -> {
                 try {
                     grant.check();
@@ -160,6 +168,46 @@ public final class ContractWorker {
             System.out.println("stopped");
         }
         return null;
+    }
+
+    private void elect() throws InterruptedException {
+        try (Candidate candidate = client.elect(name, id, ttl,
+                token -> System.out.println(token.isPresent() ? "leading " + token.getAsLong() : "stopped"))) {
+            elected.complete(candidate);
+            candidate.onFailure(e -> System.out.println("error " + e));
+            exiting = exits.take().equals("exit");
+        }
+    }
+
+    private void schedule() throws InterruptedException {
+        Thread ticks = new Thread(() -> {
+            while (!closing) {
+                try {
+                    runNextTick();
+                } catch (InterruptedException | LatchkeyException e) {
+                    System.err.println(e);
+                }
+            }
+        });
+        ticks.setDaemon(true);
+        ticks.start();
+        exiting = exits.take().equals("exit");
+    }
+
+    private void runNextTick() throws InterruptedException {
+        long skew = millis("skew_ms").orElse(Duration.ZERO).toMillis();
+        long tick = (System.currentTimeMillis() + skew) / count("period_ms") + 1;
+        long due = tick * count("period_ms") - skew;
+        while (System.currentTimeMillis() < due) {
+            TimeUnit.MILLISECONDS.sleep(due - System.currentTimeMillis());
+        }
+        LockOptions how = LockOptions.ttl(ttl).clientId(id).holdAtLeast(millis("hold_at_least_ms").orElseThrow());
+        try (Grant grant = client.tryLock(name, how, Duration.ZERO).orElse(null)) {
+            if (grant != null && System.currentTimeMillis() - due <= count("late_ms")) {
+                System.out.println("ran " + tick + " " + grant.token());
+                Thread.sleep(100);
+            }
+        }
     }
 
     private void fleet() {
@@ -250,7 +298,7 @@ public final class ContractWorker {
 
         @Override
         public void lost(String name, Duration held, LockLostException cause) {
-            out.accept("lost " + name + " " + held.toMillis());
+            out.accept("lost " + name + " " + held.toMillis() + " " + cause.reason().name().toLowerCase(Locale.ROOT));
         }
 
         @Override

@@ -26,7 +26,7 @@ class HoldsTest extends WithServer {
         client.close();
         client = LatchkeyClient.builder(server.address).listener(new ContractWorker.Printer(event -> {
             if (event.contains(name)) {
-                events.add(event.replace(name, "x").replaceAll(" [0-9]+$", ""));
+                events.add(event.replace(name, "x").replaceAll(" [0-9]+", ""));
             }
         })).build();
     }
@@ -41,7 +41,7 @@ class HoldsTest extends WithServer {
         assertTrue(hang.hasQueuedThreads());
         hang.release();
         assertTrue(assertThrows(LockLostException.class, grant::close).holdLimitReached());
-        expect("acquired x", "lost x", "acquired x", "released x");
+        expect("acquired x", "lost x hold_limit", "acquired x", "released x");
     }
 
     @Test
@@ -61,7 +61,7 @@ class HoldsTest extends WithServer {
         CompletableFuture<Void> closed = grant.closeAsync();
         server.forceRelease(name, grant.token());
         closed.get();
-        expect("acquired x", "lost x");
+        expect("acquired x", "lost x taken");
     }
 
     @Test
