@@ -138,8 +138,8 @@ public final class Grant implements AutoCloseable {
 
     /**
      * Releases the grant, also on an interrupted thread. Later calls do nothing. If the cluster cannot be reached
-     * within the request timeout, the release continues in the background until the lease ends. It first waits for
-     * the remainder of {@link LockOptions#holdAtLeast}.
+     * within the request timeout, the release continues in the background until the lease ends. On an old cluster,
+     * it first waits for the remainder of {@link LockOptions#holdAtLeast}.
      *
      * @throws LockLostException if the grant was lost, so the work under it may not have been exclusive
      */
@@ -189,6 +189,7 @@ public final class Grant implements AutoCloseable {
 
     /** Passes the grant to the application. If it is already lost, this releases it and throws. */
     Grant receive() {
+        session.receive(); // before the check, so that a concurrent close cannot lift a holder's minimum
         if (!isHeld()) {
             abandon();
             check();

@@ -176,7 +176,7 @@ public final class LatchkeyClient implements AutoCloseable {
 
     /**
      * Fails the calls in progress, stops the leaders' tasks and releases all locks. Their holders see a loss.
-     * It waits for the remainder of each {@link LockOptions#holdAtLeast}, and then for at most the request timeout.
+     * It waits for at most the request timeout, and on an old cluster first for each {@link LockOptions#holdAtLeast}.
      * It works on an interrupted thread, and is idempotent.
      */
     @Override

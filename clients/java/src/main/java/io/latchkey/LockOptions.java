@@ -27,6 +27,10 @@ public final class LockOptions {
                 throw new IllegalArgumentException("holdAtLeast must not exceed holdAtMost");
             }
         }
+
+        long leastMillis() {
+            return (least + Clock.MILLISECOND - 1) / Clock.MILLISECOND;
+        }
     }
 
     private LockOptions(long ttl, String clientId, boolean shared, int permits, int capacity, String metadata,
@@ -83,7 +87,10 @@ public final class LockOptions {
         return new LockOptions(ttl, clientId, shared, permits, capacity, metadata, changed);
     }
 
-    /** Keeps the lock for this long after the grant. Closing the grant or the client waits for the remainder. */
+    /**
+     * Keeps the lock unavailable for this long after the grant, however its holder ends. If the cluster is too old for
+     * that, closing the grant or the client waits for the remainder.
+     */
     public LockOptions holdAtLeast(Duration duration) {
         if (Objects.requireNonNull(duration, "holdAtLeast").isNegative()) {
             throw new IllegalArgumentException("holdAtLeast must not be negative");
@@ -118,6 +125,9 @@ public final class LockOptions {
 
     ObjectNode toJson() {
         ObjectNode json = Json.object().put("metadata", metadata);
+        if (bounds.least() > 0) {
+            json.put(Request.MINIMUM, bounds.leastMillis());
+        }
         if (capacity > 0) {
             return json.put("permits", permits).put("of", capacity);
         }

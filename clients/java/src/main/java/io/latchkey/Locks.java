@@ -198,9 +198,19 @@ final class Locks {
 
     private static CompletableFuture<Grant> hold(Session session, Order order, String clientId, JsonNode granted) {
         SortedMap<String, Long> tokens = new TreeMap<>();
+        LockOptions.Bounds bounds = order.options().bounds;
+        List<Request> lifts = new ArrayList<>();
+        boolean serverKeeps = true;
         for (JsonNode grant : order.names().size() == 1 ? List.of(granted) : granted.path("grants")) {
-            tokens.put(grant.path("lock_key").asText(), grant.path("fencing_token").asLong());
+            String name = grant.path("lock_key").asText();
+            tokens.put(name, grant.path("fencing_token").asLong());
+            long minimum = grant.path(Request.MINIMUM).asLong();
+            serverKeeps &= minimum >= bounds.leastMillis();
+            if (minimum > 0) {
+                lifts.add(Request.forceRelease(name, tokens.get(name), "the application did not receive the grant"));
+            }
         }
+        session.unlessReceived(lifts);
         String first = tokens.firstKey();
         session.renewWith(Request.renewLock(session.id, first, clientId, tokens.get(first)));
         tokens.forEach((name, token) -> {
@@ -208,7 +218,8 @@ final class Locks {
                 session.monitor(Request.validate(name, token), result -> result.path("valid").booleanValue());
             }
         });
-        return Grant.of(session, tokens, order.options().bounds, order.started());
+        return Grant.of(session, tokens, serverKeeps ? new LockOptions.Bounds(0, bounds.most()) : bounds,
+                order.started());
     }
 
     private CompletableFuture<Response> send(Session session, ObjectNode body, long deadline) {
@@ -217,7 +228,10 @@ final class Locks {
                 : new Wait(transport, blocking, session.ended, deadline).run();
         // If the wait has ended without a response, a try-lock of the same request learns the outcome.
         return waited.thenCompose(response -> response != null ? waited
-                : transport.send(Request.acquire(body, 0), session.ended, transport.timeout));
+                : transport.send(Request.acquire(body, 0), session.ended, transport.timeout))
+                .thenCompose(response -> body.has(Request.MINIMUM) && response.rejects(Request.MINIMUM)
+                        ? send(session, body.deepCopy().without(Request.MINIMUM), deadline)
+                        : CompletableFuture.completedFuture(response));
     }
 
     private static DeadlockException deadlock(Response response) {

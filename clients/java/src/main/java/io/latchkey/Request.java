@@ -15,6 +15,7 @@ import java.util.function.Predicate;
  */
 record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank) {
     static final String KEEP_POSITION = "keep_position";
+    static final String MINIMUM = "hold_at_least_ms";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
     private static final String LOGIN = "/v3/auth/authenticate";
@@ -64,6 +65,12 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
         return new Request("/api/v1/locks/renew",
                 Json.object().put("lock_key", name).put("client_id", clientId).put("fencing_token", token),
                 r -> r.path("renewed").booleanValue() && on(session, r));
+    }
+
+    static Request forceRelease(String name, long token, String reason) {
+        return new Request("/api/v1/locks/force-release",
+                Json.object().put("lock_key", name).put("fencing_token", token).put("reason", reason),
+                r -> r.path("released").isBoolean(), Window.Rank.RELEASE);
     }
 
     static Request validate(String name, long token) {

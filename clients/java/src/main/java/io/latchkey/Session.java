@@ -53,6 +53,9 @@ final class Session {
     /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
     private final Set<Request> denied = new HashSet<>();
     private volatile Request renewal;
+    /** A minimum hold applies only if the application has received the grant. The lifts end it at the server. */
+    private volatile boolean received;
+    private volatile List<Request> lifts = List.of();
     /** If set, the only thread that can release the lock. */
     private volatile Thread owner;
     /** If set, a leader's task. The lease must outlast it. */
@@ -63,7 +66,7 @@ final class Session {
     /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
     private boolean granted;
     private long grantedAt;
-    /** The ends of the shortest and the longest hold. */
+    /** The ends of the shortest hold, unless the server keeps that, and of the longest. */
     private volatile long keepUntil;
     private volatile long giveUpAt = Long.MAX_VALUE;
 
@@ -129,6 +132,14 @@ final class Session {
 
     void renewWith(Request request) {
         renewal = request;
+    }
+
+    void unlessReceived(List<Request> requests) {
+        lifts = requests;
+    }
+
+    void receive() {
+        received = true;
     }
 
     void ownedBy(Thread thread) {
@@ -204,7 +215,7 @@ final class Session {
             return;
         }
         long remainder = keepUntil - Clock.now();
-        if (remainder > 0) {
+        if (remainder > 0 && received) {
             giveUpAt = Long.MAX_VALUE; // equal bounds must not turn the release into a loss
             Future<?> timer = Threads.onTimer(remainder, () -> ended.fire(released));
             ended.add(() -> timer.cancel(false));
@@ -216,6 +227,7 @@ final class Session {
 
     /** Like close, but ignores the shortest hold, because the application has not received the grant. */
     void abandon() {
+        received = false;
         ended.fire(released);
         close();
     }
@@ -256,8 +268,8 @@ final class Session {
     }
 
     private void revoke() {
-        new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout)).run()
-                .thenRun(() -> closed.fire(released));
+        new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout))
+                .run(received ? List.of() : lifts).thenRun(() -> closed.fire(released));
     }
 
     private void expire() {

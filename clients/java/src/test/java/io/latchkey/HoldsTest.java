@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
@@ -12,6 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
@@ -21,10 +23,21 @@ class HoldsTest extends WithServer {
 
     private final BlockingQueue<String> events = new LinkedBlockingQueue<>();
 
-    @BeforeEach
-    void listen() {
+    private Link link;
+
+    @AfterEach
+    void closeLink() throws IOException {
         client.close();
-        client = LatchkeyClient.builder(server.address).listener(new ContractWorker.Printer(event -> {
+        link.close();
+    }
+
+    /** The server appears old, so the client keeps each minimum itself. */
+    @BeforeEach
+    void listen() throws IOException {
+        client.close();
+        link = new Link(server.port);
+        link.oldServer = true;
+        client = LatchkeyClient.builder(link.address).listener(new ContractWorker.Printer(event -> {
             if (event.contains(name)) {
                 events.add(event.replace(name, "x").replaceAll(" [0-9]+", ""));
             }

@@ -11,13 +11,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** A TCP proxy whose connections can fail. */
 final class Link implements AutoCloseable {
-    /** As long as keep_position, so that Content-Length stays valid. */
+    /** As long as the fields that they replace, so that Content-Length stays valid. */
     private static final String UNKNOWN_FIELD = "unknown_field";
+    private static final String UNKNOWN_MINIMUM = "unknown_duration";
 
     final String address;
     /** While set, new connections are silent. */
     volatile boolean down;
-    /** While set, the server appears not to know keep_position. */
+    /** While set, the server appears not to know keep_position and hold_at_least_ms. */
     volatile boolean oldServer;
     /** While set, a connection turns silent at its next acquire. */
     volatile boolean dropAcquires;
@@ -56,9 +57,11 @@ final class Link implements AutoCloseable {
                     }
                     if (from == server) {
                         waiting = false;
-                        data = data.replace(UNKNOWN_FIELD, "keep_position");
+                        data = data.replace(UNKNOWN_FIELD, "keep_position")
+                                .replace(UNKNOWN_MINIMUM, "hold_at_least_ms");
                     } else if (oldServer) {
-                        data = data.replace("keep_position", UNKNOWN_FIELD);
+                        data = data.replace("keep_position", UNKNOWN_FIELD)
+                                .replace("hold_at_least_ms", UNKNOWN_MINIMUM);
                     }
                     if (silent) {
                         droppedData = true;
