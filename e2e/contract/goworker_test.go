@@ -32,7 +32,7 @@ type goWorker struct {
 	options   map[string]string
 	// done is closed when the work has ended.
 	done chan struct{}
-	// leave receives the commands "release", "throw" and "burst".
+	// leave receives the commands that the mode handles.
 	leave chan string
 }
 
@@ -93,7 +93,9 @@ func (w *goWorker) run(ctx context.Context, mode string) {
 		fmt.Println("done")
 		close(w.done)
 	}()
-	run := map[string]func(context.Context) error{"lock": w.lock, "lead": w.lead, "fleet": w.fleet, "burst": w.burst}[mode]
+	run := map[string]func(context.Context) error{
+		"lock": w.lock, "lead": w.lead, "elect": w.elect, "schedule": w.schedule, "fleet": w.fleet, "burst": w.burst,
+	}[mode]
 	if err := run(ctx); err != nil {
 		fmt.Println("error", err)
 	}
@@ -105,12 +107,12 @@ func (w *goWorker) lock(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	grant, err := w.acquire(ctx, session)
+	grant, token, err := w.acquire(ctx, session)
 	if grant == nil {
 		return err
 	}
 	defer grant.Release(ctx)
-	fmt.Println("acquired", int64(grant.Token()))
+	fmt.Println("acquired", int64(token))
 	select {
 	case command := <-w.leave:
 		throwOn(command)
@@ -126,19 +128,41 @@ func (w *goWorker) lock(ctx context.Context) error {
 }
 
 // acquire returns no grant and no error if all attempts time out.
-func (w *goWorker) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
+func (w *goWorker) acquire(ctx context.Context, session *client.Session) (holding, fence.Token, error) {
 	attempts, _ := strconv.Atoi(w.options["attempts"])
 	for range max(attempts, 1) {
 		waiting, cancel := context.WithTimeout(ctx, cmp.Or(w.duration("wait_ms"), time.Hour))
-		grant, err := session.Acquire(waiting, w.name, client.As(w.id),
+		grant, token, err := w.acquireOnce(waiting, session, client.As(w.id),
 			client.HoldAtLeast(w.duration("hold_at_least_ms")), client.HoldAtMost(w.duration("hold_at_most_ms")))
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) {
-			return grant, err
+			return grant, token, err
 		}
 		fmt.Println("timeout")
 	}
-	return nil, nil
+	return nil, 0, nil
+}
+
+// holding is a grant or a group.
+type holding interface {
+	Context() context.Context
+	Lost() error
+	Release(ctx context.Context) error
+}
+
+func (w *goWorker) acquireOnce(ctx context.Context, session *client.Session, opts ...client.Option) (holding, fence.Token, error) {
+	if also := w.options["also"]; also != "" {
+		group, err := session.AcquireAll(ctx, []string{w.name, also}, opts...)
+		if err != nil {
+			return nil, 0, err
+		}
+		return group, group.Grant(w.name).Token(), nil
+	}
+	grant, err := session.Acquire(ctx, w.name, opts...)
+	if err != nil {
+		return nil, 0, err
+	}
+	return grant, grant.Token(), nil
 }
 
 func (w *goWorker) duration(option string) time.Duration {
@@ -156,7 +180,13 @@ func (w *goWorker) listen(e client.Event) {
 	if w.options["listener"] == "block" {
 		select {}
 	}
-	fmt.Println("event", e.Kind, e.Name+e.Endpoint, e.Duration.Milliseconds())
+	words := []any{"event", e.Kind, e.Name + e.Endpoint, e.Duration.Milliseconds()}
+	for word, cause := range map[string]error{"expired": client.ErrExpired, "taken": client.ErrTaken, "hold_limit": client.ErrHoldLimit} {
+		if e.Kind == client.EventLost && errors.Is(e.Err, cause) {
+			words = append(words, word)
+		}
+	}
+	fmt.Println(words...)
 	throwOn(w.options["listener"])
 }
 
