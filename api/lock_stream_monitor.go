@@ -14,7 +14,7 @@ import (
 // monitorKeyBytes is added to a monitor's key length in the watcher budget, to account for its goroutine's stack.
 const monitorKeyBytes = 7 << 10
 
-// monitor returns nil once a linearizable read shows that a queue entry is gone.
+// monitor returns nil once a linearizable read or a watcher shows that a queue entry is gone.
 func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err error) {
 	defer p.steps.recoverTo(c, &err) // monitors run outside the interceptors, which recover from other calls' panics
 	if err := checkEntry(e); err != nil {
@@ -31,8 +31,8 @@ func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err err
 	return toStatus(err)
 }
 
-// monitorOnce reports whether a queue entry is gone. If it still exists, monitorOnce first waits for a possible
-// deletion, and then returns false so that the caller checks again.
+// monitorOnce reports whether a queue entry is gone. If it still exists, monitorOnce waits for its deletion, or returns
+// false if the caller must check again. A deletion needs no second read, for which the permission or login may have ended.
 func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gone bool, _ error) {
 	if c.Err() != nil {
 		return false, c.Err()
@@ -50,15 +50,16 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 		return true, nil
 	}
 	c.Waiting(string(e.GetKey()))
-	return false, awaitEvent(c, watchers)
+	return awaitDeletion(c, watchers, e.GetFencingToken())
 }
 
-// awaitEvent returns when a watcher has an event, or may have missed one to a compaction.
-func awaitEvent(ctx context.Context, watchers contract.WatchGroup) error {
+// awaitDeletion returns when a watcher has a deletion, or may have missed one to a compaction. It reports whether that
+// deletion followed the revision created.
+func awaitDeletion(ctx context.Context, watchers contract.WatchGroup, created int64) (bool, error) {
 	for {
 		batch, ok, err := watchers.Poll()
-		if err != nil || len(batch.Events) > 0 || batch.CompactRev != 0 {
-			return err
+		if n := len(batch.Events); err != nil || n > 0 || batch.CompactRev != 0 {
+			return n > 0 && batch.Events[n-1].Kv.ModRevision > created, err
 		}
 		if ok {
 			continue
@@ -66,7 +67,7 @@ func awaitEvent(ctx context.Context, watchers contract.WatchGroup) error {
 		select {
 		case <-watchers.Ready():
 		case <-ctx.Done():
-			return ctx.Err()
+			return false, ctx.Err()
 		}
 	}
 }
