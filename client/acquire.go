@@ -108,7 +108,7 @@ func (s *Session) take(sc *scope, l line, wait bool, o *options) (place, error) 
 		if status.Code(err) != codes.Unimplemented {
 			return p, err
 		}
-		s.c.plain.Store(true)
+		s.c.markPlain()
 	}
 	p, err := l.acquire(sc.context(), o.value(), wait)
 	if err == nil {

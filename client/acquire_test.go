@@ -153,3 +153,14 @@ func TestCallsBecomeUnaryIfOnlyStreamsFail(t *testing.T) {
 		}
 	})
 }
+
+func TestLockServiceIsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		check(t, f.Close(t.Context()))
+		f.c.markPlain()
+		time.Sleep(2 * plainTime)
+		_, err := f.c.Acquire(t.Context(), "a") // the fake grants only through the service
+		check(t, err)
+	})
+}

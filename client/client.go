@@ -36,7 +36,7 @@ type Client struct {
 	attemptTime, auditInterval time.Duration
 	// routes is nil unless the client comes from NewRouting.
 	routes *routes
-	// plain is set when the servers have turned out to have no lock service.
+	// plain is set for plainTime after the servers have turned out to have no lock service.
 	plain atomic.Bool
 	// literal is the result of probeWrapper, or nil.
 	literal atomic.Pointer[bool]
@@ -82,6 +82,16 @@ func (c *Client) Close(ctx context.Context) error {
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
 	return each(sessions, func(s *Session) error { return s.Close(ctx) })
+}
+
+// plainTime is how long a client does without the lock service before it tries again. Latchkey may have replaced etcd, or a
+// proxy may have gained a route.
+const plainTime = 5 * time.Minute
+
+func (c *Client) markPlain() {
+	if !c.plain.Swap(true) {
+		time.AfterFunc(hedge.Jitter(plainTime), func() { c.plain.Store(false) })
+	}
 }
 
 // each calls fn for all items concurrently and joins the errors.
@@ -198,7 +208,7 @@ func (c *Client) grant(ctx context.Context, r *request, ttl int64, name string) 
 		if status.Code(err) != codes.Unimplemented {
 			return nil, clientv3.ContextError(ctx, err)
 		}
-		c.plain.Store(true)
+		c.markPlain()
 	}
 	return r.leases().Grant(ctx, ttl)
 }

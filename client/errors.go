@@ -7,7 +7,8 @@ import (
 
 // Reasons for the end of a session or a grant, as returned by Grant.Lost and context.Cause.
 var (
-	// ErrExpired means that the lease has expired, or may have because no renewal succeeded in time.
+	// ErrExpired means that the lease has expired, or may have because no renewal succeeded in time. It also ends a
+	// grant whose key the client was not allowed to read for a whole TTL.
 	ErrExpired = errors.New("client: the lease may have expired")
 	// ErrTaken means that the queue entry was deleted, for example by a force-release.
 	ErrTaken = errors.New("client: the lock was force-released or its key was deleted")

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/latchkey-db/latchkey/fence"
@@ -147,15 +148,18 @@ func (g *Grant) release(ctx context.Context, cause error) error {
 
 // watch runs until the grant ends.
 func (g *Grant) watch() {
-	if g.s.c.awaitDeleted(g.context().Context, g.key, g.place) {
-		g.taken()
+	if err := g.s.awaitDeleted(g.context().Context, g.key, g.place); err != nil {
+		g.lose(err)
 	}
 }
 
 // taken ends a grant whose key has been deleted.
-func (g *Grant) taken() {
-	g.end(ErrTaken)
-	if g.free(false); g.s.single {
+func (g *Grant) taken() { g.lose(ErrTaken) }
+
+// lose ends a grant, and has its key deleted in the background if that may still exist.
+func (g *Grant) lose(cause error) {
+	g.end(cause)
+	if g.free(!errors.Is(cause, ErrTaken)); g.s.single {
 		g.s.discard()
 	}
 }

@@ -92,7 +92,7 @@ func (c *Client) Observe(ctx context.Context, election string) iter.Seq2[Leader,
 	return func(yield func(Leader, error) bool) {
 		ctx, cancel := c.within(ctx)
 		defer cancel()
-		leader, rev, err := c.leader(ctx, election)
+		leader, rev, err := c.observed(ctx, election)
 		for err == nil {
 			if !yield(leader, nil) {
 				return
@@ -100,6 +100,15 @@ func (c *Client) Observe(ctx context.Context, election string) iter.Seq2[Leader,
 			leader, rev, err = c.nextLeader(ctx, election, leader, rev)
 		}
 		yield(Leader{}, cmp.Or(context.Cause(ctx), err))
+	}
+}
+
+// observed is like leader, but retries after a failed login.
+func (c *Client) observed(ctx context.Context, election string) (Leader, int64, error) {
+	for {
+		if leader, rev, err := c.leader(ctx, election); !c.retryLogin(ctx, err) {
+			return leader, rev, err
+		}
 	}
 }
 
@@ -119,7 +128,7 @@ func (c *Client) nextLeader(ctx context.Context, election string, was Leader, re
 			c.onEvent(changed, key, rev, notify, opts...)
 		}
 		_ = c.awaitPoll(changed) // the read reports an ended context
-		leader, at, err := c.leader(ctx, election)
+		leader, at, err := c.observed(ctx, election)
 		if err != nil || leader != was {
 			return leader, at, err
 		}

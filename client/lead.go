@@ -14,7 +14,7 @@ import (
 //
 // The context of work is cancelled before the lease can expire, or if the leader's key is deleted. Lead
 // then waits for work to return, discards its result and campaigns again. It retries while the cluster is
-// unavailable.
+// unavailable, and after a failed login if the credentials have worked before.
 //
 // Lead resigns and returns in these cases:
 //   - work returns while it leads. Lead returns its result.
@@ -35,6 +35,9 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 	}
 	for {
 		s, err := c.openFor(ctx, ttl, election, true)
+		if c.retryLogin(ctx, err) {
+			continue
+		}
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
@@ -58,7 +61,7 @@ func (s *Session) term(ctx context.Context, election, value string, work func(*G
 		}
 		err = g.Lost()
 	}
-	return leaseEnded(err) || errors.Is(err, ErrTaken), err
+	return leaseEnded(err) || errors.Is(err, ErrTaken) || s.c.retryLogin(ctx, err), err
 }
 
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx.

@@ -153,11 +153,11 @@ func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 	defer changed()
 	if at.blocker != nil {
 		l.s.start(func() {
-			l.s.c.awaitDeleted(ctx, l.key, place{own.CreateRevision, at.rev})
+			_ = l.s.awaitDeleted(ctx, l.key, place{own.CreateRevision, at.rev})
 			changed()
 		})
-		// The caller's next read reports an ended context.
-		l.s.c.awaitDeleted(ctx, string(at.blocker.Key), place{at.blocker.CreateRevision, at.rev})
+		// The caller's next read reports a refusal or an ended context.
+		_ = l.s.awaitDeleted(ctx, string(at.blocker.Key), place{at.blocker.CreateRevision, at.rev})
 		return
 	}
 	l.s.c.onDelete(ctx, l.name+"/", at.rev, changed, clientv3.WithPrefix())

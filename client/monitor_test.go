@@ -2,10 +2,13 @@ package client
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -41,8 +44,39 @@ func TestHolderDoesNotWaitLongForAStream(t *testing.T) {
 		}
 		f.streamFrozen.Store(true)
 		began := time.Now()
-		if !f.c.awaitDeleted(t.Context(), "a/ab", place{7, 7}) || time.Since(began) > 5*time.Second {
+		if wantError(t, f.awaitDeleted(t.Context(), "a/ab", place{7, 7}), ErrTaken); time.Since(began) > 5*time.Second {
 			t.Errorf("the deletion was found after %v", time.Since(began))
 		}
+	})
+}
+
+// refusingKV has every key with the token of fakeGrant, unless it refuses the read.
+type refusingKV struct {
+	clientv3.KV
+
+	refuses atomic.Bool
+}
+
+func (kv *refusingKV) Get(context.Context, string, ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	if kv.refuses.Load() {
+		return nil, rpctypes.ErrPermissionDenied
+	}
+	return &clientv3.GetResponse{Kvs: []*mvccpb.KeyValue{{CreateRevision: 7}}}, nil
+}
+
+func TestHolderGivesUpAfterATTLOfRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, kv := newFake(t), new(refusingKV)
+		f.c.etcd.KV, f.c.etcd.Watcher = kv, silentWatcher{f.c.etcd.Watcher}
+		f.c.literal.Store(new(true))
+		g := f.hold(t, "a")
+		for _, refuses := range []bool{true, false, true} {
+			kv.refuses.Store(refuses)
+			time.Sleep(fakeTTL - time.Second)
+			check(t, g.Lost())
+		}
+		time.Sleep(5 * time.Second)
+		wantError(t, g.Lost(), ErrExpired)
+		check(t, f.Context().Err())
 	})
 }

@@ -73,17 +73,9 @@ func TestSessionDeletesVeryLateEntry(t *testing.T) {
 
 func TestDeniedReleaseCompletesWhenThePermissionReturns(t *testing.T) {
 	t.Parallel()
-	node, ctx := startCluster(t, 1)[0], t.Context()
+	node, admin := startGuarded(t)
+	ctx := t.Context()
 	must := func(_ any, err error) { t.Helper(); check(t, err) }
-	admin := dial(t, clientv3.Config{}, node).Client
-	for _, name := range []string{"root", "u"} {
-		must(admin.UserAdd(ctx, name, name))
-		must(admin.RoleAdd(ctx, name))
-		must(admin.UserGrantRole(ctx, name, name))
-	}
-	must(admin.RoleGrantPermission(ctx, "u", "a", "b", clientv3.PermissionType(clientv3.PermReadWrite)))
-	must(admin.AuthEnable(ctx))
-	admin = dial(t, clientv3.Config{Username: "root", Password: "root"}, node).Client
 	c := New(dial(t, clientv3.Config{Username: "u", Password: "u"}, node).Client)
 	c.auditInterval = 100 * time.Millisecond
 	s := open(t, c, longTTL, "")

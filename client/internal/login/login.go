@@ -24,6 +24,8 @@ const (
 	// timeout bounds an attempt, including its callback. Another attempt may start after patience, which doubles,
 	// because the node or the connection of the first may be frozen.
 	timeout, patience = 10 * time.Second, time.Second
+	// standInDelay is how long the callback may take before the last good credentials are tried.
+	standInDelay = patience / 4
 	// The pause after a failed attempt doubles from minPause to maxPause.
 	minPause, maxPause = 100 * time.Millisecond, time.Second
 )
@@ -33,6 +35,8 @@ type Login struct {
 	credentials func(context.Context) (user, password string, err error)
 	// token is nil before the first login, and empty if authentication is disabled. It changes with mu held.
 	token atomic.Pointer[string]
+	// good has the callback's last result that the server accepted, or nil.
+	good atomic.Pointer[pb.AuthenticateRequest]
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -53,7 +57,7 @@ type outcome struct {
 	err error
 }
 
-// New returns a Login that calls credentials for each attempt, on the attempt's own goroutine.
+// New returns a Login that calls credentials for each attempt, on a new goroutine.
 func New(credentials func(context.Context) (user, password string, err error)) *Login {
 	l := &Login{credentials: credentials, next: &outcome{done: make(chan struct{})}}
 	l.needed, l.succeeded = context.WithCancel(context.Background())
@@ -149,14 +153,49 @@ func (l *Login) attempt(ctx context.Context, conn *grpc.ClientConn, old *string,
 	l.next, l.nextAttempt = &outcome{done: make(chan struct{})}, time.Now().Add(hedge.Jitter(l.pause))
 }
 
-func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice bool) (token string, _ error) {
+// authenticate logs in with the callback's result. If the callback is slow or fails, it tries the last good credentials first.
+func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice bool) (token string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	user, password, err := l.credentials(ctx)
+	fresh := l.fetch(ctx)
+	if good := l.good.Load(); good != nil {
+		brief, cancel := context.WithTimeout(ctx, standInDelay)
+		defer cancel()
+		if _, err = fresh(brief); err != nil {
+			if token, err = logIn(ctx, conn, good, twice); !Failed(err) {
+				return token, err
+			}
+		}
+	}
+	req, err := fresh(ctx)
 	if err != nil {
 		return "", credentialsError{fmt.Errorf("get credentials: %w", err)}
 	}
-	resp, err := send(ctx, conn, &pb.AuthenticateRequest{Name: user, Password: password}, twice)
+	if token, err = logIn(ctx, conn, req, twice); err == nil {
+		l.good.Store(req)
+	}
+	return token, err
+}
+
+// fetch starts the callback, which may ignore ctx, and returns a function that waits for its result.
+func (l *Login) fetch(ctx context.Context) func(context.Context) (*pb.AuthenticateRequest, error) {
+	req, result := new(pb.AuthenticateRequest), &outcome{done: make(chan struct{})}
+	go func() {
+		defer close(result.done)
+		req.Name, req.Password, result.err = l.credentials(ctx)
+	}()
+	return func(waiting context.Context) (*pb.AuthenticateRequest, error) {
+		select {
+		case <-result.done:
+			return req, result.err
+		case <-waiting.Done():
+			return nil, waiting.Err()
+		}
+	}
+}
+
+func logIn(ctx context.Context, conn *grpc.ClientConn, req *pb.AuthenticateRequest, twice bool) (token string, _ error) {
+	resp, err := send(ctx, conn, req, twice)
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled):
 		return "", nil
@@ -198,6 +237,9 @@ func (e credentialsError) Error() string { return "log in: " + rpctypes.ErrorDes
 
 // Unwrap makes the error transient.
 func (credentialsError) Unwrap() error { return hedge.ErrRetry }
+
+// Failed reports whether err is a transient failure to get valid credentials.
+func Failed(err error) bool { return errors.As(err, new(credentialsError)) }
 
 // Permanent returns the cause of a failure to get valid credentials, for a call that has no lock to lose and so should
 // not retry. It returns other errors unchanged.

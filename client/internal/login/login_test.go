@@ -27,6 +27,10 @@ type rig struct {
 	// The server has the password, and the callback returns known. If that is empty, the callback hangs.
 	password, known    atomic.Pointer[string]
 	callbacks, pending atomic.Int64
+	// trouble, if set, may delay or fail the callback.
+	trouble atomic.Pointer[func() error]
+	// expired has the server reject the next token.
+	expired atomic.Bool
 	// frozen, if set, reports whether a login gets no response.
 	frozen func() bool
 }
@@ -38,6 +42,9 @@ func newRig(t *testing.T) *rig {
 	l := New(func(ctx context.Context) (string, string, error) {
 		r.callbacks.Add(1)
 		known := *r.known.Load()
+		if trouble := r.trouble.Load(); trouble != nil {
+			return "user", known, (*trouble)()
+		}
 		if time.Sleep(time.Millisecond); known == "" {
 			<-ctx.Done()
 		}
@@ -57,7 +64,7 @@ func (r *rig) set(password, known string) {
 }
 
 func (r *rig) checkToken(ctx context.Context) error {
-	if md, _ := metadata.FromOutgoingContext(ctx); !slices.Equal(md["token"], []string{*r.password.Load()}) {
+	if md, _ := metadata.FromOutgoingContext(ctx); r.expired.Swap(false) || !slices.Equal(md["token"], []string{*r.password.Load()}) {
 		return rpctypes.ErrGRPCInvalidAuthToken
 	}
 	return nil
@@ -121,6 +128,33 @@ func TestCallersShareLoginsAndBackOff(t *testing.T) {
 			t.Errorf("%d logins", r.callbacks.Load())
 		}
 	})
+}
+
+func TestLastGoodCredentialsStandIn(t *testing.T) {
+	for _, hangs := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, stuck := newRig(t), make(chan struct{})
+			defer close(stuck)
+			wantError(t, r.call(), nil)
+			r.trouble.Store(new(func() error {
+				if hangs {
+					<-stuck
+				}
+				return errors.ErrUnsupported
+			}))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			for range 10 {
+				r.expired.Store(true)
+				wantError(t, r.Invoke(ctx, "/call", nil, nil), nil)
+			}
+			r.set("new", "new")
+			wantError(t, r.Invoke(ctx, "/call", nil, nil), hedge.ErrRetry)
+			time.Sleep(timeout)
+			r.trouble.Store(new(func() error { time.Sleep(timeout / 2); return nil }))
+			wantError(t, r.Invoke(ctx, "/call", nil, nil), nil)
+		})
+	}
 }
 
 func TestHungCallbackBlocksNothing(t *testing.T) {
