@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
@@ -50,11 +51,15 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 
 // acquireUnbounded leaves the bounds on the hold to its caller.
 func (s *Session) acquireUnbounded(ctx context.Context, name string, wait bool, o *options) (*Grant, error) {
-	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (place, error) { return s.take(sc, line{slot: sl}, wait, o) })
+	var m minimum
+	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (p place, err error) {
+		p, m, err = s.take(sc, line{slot: sl}, wait, o)
+		return p, err
+	})
 	if err != nil {
 		return nil, err
 	}
-	g.shared = o.shared || o.permits < o.of
+	g.shared, g.minimum = o.shared || o.permits < o.of, m
 	return g, nil
 }
 
@@ -89,11 +94,14 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	}
 	sent := !errors.Is(err, errUnsent)
 	// Reading the clock after the response ensures that an expired session gets no grant.
-	switch ended := s.life.cause(); {
+	switch ended := cmp.Or(s.life.cause(), context.Cause(s.acquiring.Context)); {
 	case ended != nil:
 		err = ended
 	case err == nil:
-		return s.newGrant(sl, p), nil
+		if g = s.newGrant(sl, p); g != nil {
+			return g, nil
+		}
+		err = ErrClosed
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
 	}
@@ -102,11 +110,11 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 }
 
 // take acquires through the lock service if possible, and through the KV API otherwise.
-func (s *Session) take(sc *scope, l line, wait bool, o *options) (place, error) {
+func (s *Session) take(sc *scope, l line, wait bool, o *options) (place, minimum, error) {
 	if !s.c.plain.Load() && s.c.keysAreLiteral() {
-		p, err := s.askService(sc, l, wait, o)
+		p, m, err := s.askService(sc, l, wait, o)
 		if status.Code(err) != codes.Unimplemented {
-			return p, err
+			return p, m, err
 		}
 		s.c.markPlain()
 	}
@@ -114,16 +122,16 @@ func (s *Session) take(sc *scope, l line, wait bool, o *options) (place, error) 
 	if err == nil {
 		s.c.probeWrapper(sc.context(), l.key, p)
 	}
-	return p, err
+	return p, minimum{}, err
 }
 
 // maxBlock is the longest wait that the server accepts.
 const maxBlock = 365 * 24 * time.Hour
 
 // askService acquires through the lock service. All attempts carry the same request ID.
-func (s *Session) askService(sc *scope, l line, wait bool, o *options) (place, error) {
+func (s *Session) askService(sc *scope, l line, wait bool, o *options) (place, minimum, error) {
 	if !utf8.ValidString(l.name) || !utf8.ValidString(o.client) || !utf8.ValidString(o.metadata) {
-		return place{}, fmt.Errorf("%w: the lock name, client ID and metadata must be valid UTF-8", ErrOption)
+		return place{}, minimum{}, fmt.Errorf("%w: the lock name, client ID and metadata must be valid UTF-8", ErrOption)
 	}
 	r := &latchkeyv1.AcquireRequest{
 		LockKey: l.name, ClientId: o.client, SessionId: int64(s.id), RequestId: rand.Text(),
@@ -135,18 +143,30 @@ func (s *Session) askService(sc *scope, l line, wait bool, o *options) (place, e
 	if wait {
 		r.BlockTimeMs, r.KeepPosition = maxBlock.Milliseconds(), true
 	}
+	if o.hold.least > 0 {
+		r.HoldAtLeastMs, r.DeferMinimum = (o.hold.least-1).Milliseconds()+1, o.deferMinimum
+	}
+	return l.ask(sc, r)
+}
+
+// ask sends a request until it has a result. It does not change r, which earlier attempts may still read.
+func (l line) ask(sc *scope, r *latchkeyv1.AcquireRequest) (place, minimum, error) {
 	for {
-		resp, err := (&acquisition{line: l, request: request{c: s.c}, message: r}).run(sc)
+		resp, err := (&acquisition{line: l, request: request{c: l.s.c}, message: r}).run(sc)
 		switch {
+		case rejectsMinimum(r, err):
+			r = proto.CloneOf(r)
+			r.HoldAtLeastMs, r.DeferMinimum = 0, false
+			continue
 		case err != nil:
-			return place{}, deadlockOr(err)
+			return place{}, minimum{}, deadlockOr(err)
 		case resp.GetAcquired() && len(resp.Grants) == 1:
-			return place{resp.Grants[0].FencingToken, resp.Revision}, nil
-		case !wait:
-			return place{}, ErrNotAcquired
+			return place{resp.Grants[0].FencingToken, resp.Revision}, minimumOf(r, resp.Grants[0]), nil
+		case r.GetBlockTimeMs() == 0:
+			return place{}, minimum{}, ErrNotAcquired
 		}
 		if err := sleep(sc.context(), retryPause); err != nil {
-			return place{}, err
+			return place{}, minimum{}, err
 		}
 	}
 }

@@ -11,8 +11,11 @@ import (
 // release is sent. The release does not wait for the work, so fence its writes. Zero means no limit.
 func HoldAtMost(d time.Duration) Option { return func(o *options) { o.hold.most = d } }
 
-// HoldAtLeast keeps the lock for at least d after its grant, so that a short periodic job does not run again on a host
-// whose clock is late. Release and Close wait for the remainder, unless the lock is lost. d must not exceed HoldAtMost.
+// HoldAtLeast keeps the lock unavailable for at least d after its grant, however the holder ends, so that a short periodic
+// job does not run again on a host whose clock is late. d must not exceed HoldAtMost.
+//
+// On etcd, on Latchkey 1.0 and in a clientv3 namespace, the client keeps the minimum itself: Release and Close wait for the
+// remainder, unless the lock is lost.
 func HoldAtLeast(d time.Duration) Option { return func(o *options) { o.hold.least = d } }
 
 // holdTimes are the requested bounds on a hold. Zero means unbounded.
@@ -22,8 +25,9 @@ func (h holdTimes) valid() bool { return h.least >= 0 && (h.most == 0 || h.most 
 
 // bounds are those of a grant.
 type bounds struct {
-	earliest, latest time.Time
-	// limit fires at latest. It is nil without HoldAtMost.
+	// earliest ends the minimum that the client has to keep.
+	earliest time.Time
+	// limit is nil without HoldAtMost.
 	limit *time.Timer
 	// held is the context of the grant's group, or else its own. The minimum ends with it.
 	held *held
@@ -32,6 +36,9 @@ type bounds struct {
 // bound starts the bounds of grants that the caller has not seen yet. At the limit it cancels their common context
 // before any release. It refuses a minimum that a concurrent Close would not wait for.
 func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) error {
+	if keptByServer(grants) {
+		h.least = 0
+	}
 	if h == (holdTimes{}) {
 		return nil
 	}
@@ -40,24 +47,16 @@ func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) erro
 	if s.closing && h.least > 0 {
 		return ErrClosed
 	}
-	if s.boundedGrants == nil {
-		s.boundedGrants = make(map[*Grant]struct{})
-	}
 	now := time.Now()
 	for _, g := range grants {
-		g.bounds, s.boundedGrants[g] = &bounds{earliest: now.Add(h.least), latest: now.Add(h.most), held: common()}, struct{}{}
+		g.bounds = &bounds{earliest: now.Add(h.least), held: common()}
 		if h.most > 0 {
 			g.bounds.limit = time.AfterFunc(h.most, func() {
 				g.bounds.held.cancel(ErrHoldLimit)
 				_ = g.release(s.life, ErrHoldLimit) // after an error, the release continues in the background
 			})
+			context.AfterFunc(g.context().Context, g.bounds.stopLimit)
 		}
-		context.AfterFunc(g.context().Context, func() {
-			g.bounds.stopLimit()
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			delete(s.boundedGrants, g)
-		})
 	}
 	return nil
 }
@@ -65,21 +64,6 @@ func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) erro
 func (b *bounds) stopLimit() {
 	if b.limit != nil {
 		b.limit.Stop()
-	}
-}
-
-// stopLateLimits stops the limits that are not due before the last minimum, so that equal bounds do not end in a loss.
-func stopLateLimits(grants []*Grant) {
-	var last time.Time
-	for _, g := range grants {
-		if g.bounds.earliest.After(last) {
-			last = g.bounds.earliest
-		}
-	}
-	for _, g := range grants {
-		if !g.bounds.latest.Before(last) {
-			g.bounds.stopLimit()
-		}
 	}
 }
 
@@ -97,7 +81,9 @@ func (g *Grant) awaitMinimum(ctx context.Context) bool {
 // afterMinimum calls end when the bounded grants may be released. If ctx ends first, it returns the cause and continues
 // in the background.
 func afterMinimum(ctx context.Context, end func(context.Context) error, grants ...*Grant) error {
-	stopLateLimits(grants)
+	for _, g := range grants {
+		g.bounds.stopLimit() // so that equal bounds do not end in a loss
+	}
 	for _, g := range grants {
 		if !g.awaitMinimum(ctx) {
 			go func() { _ = afterMinimum(context.WithoutCancel(ctx), end, grants...) }() // end retries by itself

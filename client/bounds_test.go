@@ -116,7 +116,7 @@ func TestCloseWithEqualBoundsIsNoLoss(t *testing.T) {
 			g, err := f.Acquire(t.Context(), "b", HoldAtLeast(2*time.Second), HoldAtMost(2*time.Second))
 			check(t, err)
 			check(t, f.Close(t.Context()))
-			wantError(t, hung.Lost(), ErrHoldLimit)
+			wantError(t, hung.Lost(), ErrClosed)
 			wantError(t, g.Lost(), ErrClosed)
 		})
 	}
@@ -138,4 +138,34 @@ func TestMinimumOfGroup(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCloseKeepsOnlyRunningMinimums(t *testing.T) {
+	t.Parallel()
+	c, ctx := dialOwned(t, startCluster(t, 1)[0]), minuteContext(t)
+	c.plain.Store(true)
+	s, grants := open(t, c, longTTL, ""), make(map[string]*Grant)
+	_, err := c.Acquire(ctx, "busy")
+	check(t, err)
+	for name, minimum := range map[string]time.Duration{"long": time.Hour, "short": time.Second, "none": 0} {
+		grants[name], err = s.Acquire(ctx, name, HoldAtLeast(minimum))
+		check(t, err)
+	}
+	results := make(chan error, 2)
+	for _, name := range []string{"busy", "long"} {
+		go func() { _, err := s.Acquire(ctx, name); results <- err }()
+	}
+	awaitKeys(t, c, "busy", 2)
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	wantError(t, s.Close(ended), context.Canceled)
+	wantError(t, grants["none"].Lost(), ErrClosed)
+	wantError(t, <-results, ErrClosed)
+	wantError(t, <-results, ErrClosed)
+	for name, keys := range map[string]int{"busy": 1, "none": 0, "short": 0} {
+		awaitKeys(t, c, name, keys)
+	}
+	awaitKeys(t, c, "long", 1)
+	check(t, grants["long"].Lost())
+	s.life.end(ErrExpired)
 }

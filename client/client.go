@@ -190,6 +190,8 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 		slots: make(map[string]*slot),
 	}
 	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
+	acquiring, endAcquires := context.WithCancelCause(s.life.Context)
+	s.acquiring = held{acquiring, endAcquires, s.life}
 	if !c.adopt(s) {
 		s.life.end(ErrClosed) // the lease has no keys and expires by itself
 		return nil, ErrClosed

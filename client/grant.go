@@ -21,6 +21,8 @@ type Grant struct {
 	// bounds is nil without HoldAtMost and HoldAtLeast, and reportEnd without a listener. Both are set before the acquire returns.
 	bounds    *bounds
 	reportEnd *func() // a pointer keeps Grant comparable
+	// minimum does not change after the acquire has returned.
+	minimum minimum
 	// pending is protected by the session's mu.
 	pending pendingWatch
 
@@ -51,11 +53,16 @@ func (h held) Done() <-chan struct{} {
 	return h.Context.Done()
 }
 
-// newGrant returns the grant of a key, which is watched from then on.
+// newGrant returns the grant of a key, which is watched from then on. It returns nil if the session is closing.
 func (s *Session) newGrant(sl *slot, p place) *Grant {
-	g := &Grant{slot: sl, place: p}
-	s.scheduleWatch(g)
-	return g
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing {
+		return nil
+	}
+	sl.grant = &Grant{slot: sl, place: p}
+	s.scheduleWatchLocked(sl.grant)
+	return sl.grant
 }
 
 // Name returns the name of the lock.
@@ -121,8 +128,7 @@ func (g *Grant) end(cause error) {
 // free lets the session ask for the lock again. Only the first call counts, because the slot may then have another owner.
 func (g *Grant) free(orphan bool) { g.freed.Do(func() { g.disown(orphan) }) }
 
-// Release cancels the grant's context and then releases the lock. It is idempotent. With HoldAtLeast,
-// it first waits for the remainder of that time.
+// Release cancels the grant's context and then releases the lock. It is idempotent. It first waits for ReleaseDelay.
 //
 // An error means that the release is not confirmed yet, for example because ctx has ended. The session
 // then releases the lock in the background.
@@ -140,6 +146,9 @@ func (g *Grant) release(ctx context.Context, cause error) error {
 	}
 	if g.s.single {
 		return g.s.closeNow(ctx)
+	}
+	if g.minimum.deferred != nil {
+		return g.removeDeferred(ctx)
 	}
 	err := g.s.c.removeBy(ctx, g.key, g.token, g.s.cleanupDeadline())
 	g.free(err != nil)

@@ -70,16 +70,17 @@ func (c *Client) leader(ctx context.Context, election string) (_ Leader, rev int
 	if election == "" {
 		return Leader{}, 0, errEmptyName
 	}
-	resp, err := c.read(ctx, election+"/", clientv3.WithFirstCreate()...)
+	// An entry shares its create revision with its lock-delay key and hold key. Nobody leads while only those remain.
+	resp, err := c.read(ctx, election+"/", append(clientv3.WithFirstCreate(), clientv3.WithLimit(3))...)
 	if err != nil {
 		return Leader{}, 0, err
 	}
-	var leader Leader
-	if len(resp.Kvs) > 0 {
-		kv := resp.Kvs[0]
-		leader = Leader{Key: string(kv.Key), Value: string(kv.Value), Token: fence.Token(kv.CreateRevision)}
+	for _, kv := range resp.Kvs {
+		if kv.CreateRevision == resp.Kvs[0].CreateRevision && !queue.EntryOf(kv).Guards {
+			return Leader{Key: string(kv.Key), Value: string(kv.Value), Token: fence.Token(kv.CreateRevision)}, resp.Header.Revision, nil
+		}
 	}
-	return leader, resp.Header.Revision, nil
+	return Leader{}, resp.Header.Revision, nil
 }
 
 // Observe yields the leader of an election, and then each change of the leader or its value. It yields the

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -102,7 +104,9 @@ func (c *Client) entries(ctx context.Context, name string, election bool, opts .
 	if err != nil {
 		return nil, 0, err
 	}
-	slices.Reverse(resp.Kvs)
+	slices.SortFunc(resp.Kvs, func(a, b *mvccpb.KeyValue) int { // a hold key follows its entry
+		return cmp.Or(cmp.Compare(a.CreateRevision, b.CreateRevision), bytes.Compare(a.Key, b.Key))
+	})
 	return slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !election && !queue.IsEntry(prefix, kv) }), resp.Header.Revision, nil
 }
 
@@ -121,10 +125,17 @@ func (l line) locate(ctx context.Context, own *mvccpb.KeyValue) (standing, error
 	if err != nil {
 		return standing{}, err
 	}
-	if n := len(entries); n == 0 || entries[n-1].CreateRevision != own.CreateRevision {
+	if entries = upTo(entries, own); len(entries) == 0 {
 		return standing{}, ErrTaken
 	}
 	return standingOfLast(entries, rev), nil
+}
+
+// upTo returns the keys up to and including own, or none if own is missing. That drops its hold key.
+func upTo(entries []*mvccpb.KeyValue, own *mvccpb.KeyValue) []*mvccpb.KeyValue {
+	return entries[:1+slices.IndexFunc(entries, func(kv *mvccpb.KeyValue) bool {
+		return kv.CreateRevision == own.CreateRevision && bytes.Equal(kv.Key, own.Key)
+	})]
 }
 
 func standingOfLast(entries []*mvccpb.KeyValue, rev int64) standing {
@@ -173,9 +184,9 @@ func (l line) watch(ctx context.Context, own *mvccpb.KeyValue, at standing) {
 func (l line) awaitDecision(ctx context.Context, own *mvccpb.KeyValue) {
 	for at := (standing{}); !at.holds && l.poll(ctx, own, at) == nil; {
 		// Most waiters are blocked by their predecessor, which saves reading the whole queue.
-		last, _, err := l.entries(ctx, clientv3.WithMaxCreateRev(own.CreateRevision), clientv3.WithLimit(2))
-		if err == nil && len(last) == 2 && last[1].CreateRevision == own.CreateRevision && !queue.Together(last[0], own) {
-			at.blocker = last[0]
+		last, _, err := l.entries(ctx, clientv3.WithMaxCreateRev(own.CreateRevision), clientv3.WithLimit(3))
+		if n := len(upTo(last, own)); err == nil && n >= 2 && !queue.Together(last[n-2], own) {
+			at.blocker = last[n-2]
 		} else if at, err = l.locate(ctx, own); err != nil {
 			break
 		}

@@ -15,6 +15,8 @@ type options struct {
 	client      string
 	hold        holdTimes
 	ttl         time.Duration
+	// deferMinimum is set for the locks of a group, whose minimums start after the last grant.
+	deferMinimum bool
 }
 
 // Shared requests the lock in shared (read) mode. Shared holders hold it together, but never overtake

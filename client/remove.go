@@ -3,21 +3,38 @@ package client
 import (
 	"context"
 	"math"
+	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
-// remove deletes a key if it still has the given create revision, so a delayed duplicate does nothing.
-func (c *Client) remove(ctx context.Context, key string, created int64) error {
-	return c.removeBy(ctx, key, created, time.Time{})
+// removeEntry deletes a queue entry that has been read, together with its hold key if that is still reserved.
+func (c *Client) removeEntry(ctx context.Context, entry *mvccpb.KeyValue) error {
+	key := string(entry.Key)
+	if m := queue.EntryOf(entry).Minimum; m != nil && m.Lease == 0 && strings.HasPrefix(m.Key, key) {
+		kv := c.kv()
+		resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+			return kv.Txn(ctx).If(
+				clientv3.Compare(clientv3.CreateRevision(key), "=", entry.CreateRevision),
+				clientv3.Compare(clientv3.LeaseValue(m.Key), "=", entry.Lease),
+			).Then(clientv3.OpDelete(key), clientv3.OpDelete(m.Key)).Commit()
+		})
+		if err != nil || resp.Succeeded {
+			return err
+		}
+	}
+	return c.removeBy(ctx, key, entry.CreateRevision, time.Time{})
 }
 
-// removeBy is like remove, but gives up at a deadline unless that is zero. A prompt removal needs no timer.
+// removeBy deletes a key if it still has the given create revision, so a delayed duplicate does nothing. It gives up at a
+// deadline unless that is zero. A prompt removal needs no timer.
 func (c *Client) removeBy(ctx context.Context, key string, created int64, deadline time.Time) error {
 	r, patience := &request{c: c}, time.Duration(math.MaxInt64)
 	if !deadline.IsZero() {

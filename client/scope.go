@@ -23,19 +23,19 @@ type scope struct {
 // context returns a context that ends with the scope.
 func (sc *scope) context() context.Context {
 	if sc.joined == nil {
-		sc.joined, sc.cancel = sc.s.within(sc.caller)
+		sc.joined, sc.cancel = bounded(sc.caller, &sc.s.acquiring)
 	}
 	return sc.joined
 }
 
 // cause returns why the caller's context or the session has ended, or nil.
 func (sc *scope) cause() error {
-	return cmp.Or(context.Cause(sc.caller), context.Cause(sc.s.life.Context))
+	return cmp.Or(context.Cause(sc.caller), context.Cause(sc.s.acquiring.Context))
 }
 
 // await is call.Await within the scope.
 func (sc *scope) await(call *callstream.Call) (finished bool) {
-	return call.AwaitUntil(sc.caller, sc.s.life.Context.Done())
+	return call.AwaitUntil(sc.caller, sc.s.acquiring.Context.Done())
 }
 
 // close cancels the context, if there is one.

@@ -3,8 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +24,8 @@ type Session struct {
 	single bool
 	// life ends before the lease can have ended.
 	life *lifetime
+	// acquiring bounds all acquires. It ends with life, or when Close begins to wait for a minimum.
+	acquiring held
 	// leader is the member that leads the lease's shard, if a routing client knows it.
 	leader atomic.Uint64
 	// running counts the session's goroutines, which end with life.
@@ -34,9 +34,8 @@ type Session struct {
 	mu sync.Mutex
 	// closed says that no goroutine is started any more. Protected by mu.
 	closed bool
-	// closing is set when Close begins, which then waits for the minimums of boundedGrants. Both are protected by mu.
-	closing       bool
-	boundedGrants map[*Grant]struct{}
+	// closing is set when Close begins. The session then makes no grant. Protected by mu.
+	closing bool
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
 	// doubts and unwatched are protected by mu.
@@ -63,18 +62,14 @@ func (s *Session) Context() context.Context { return s.life }
 // closeGrace is how long Close waits if its context has already ended.
 const closeGrace = 2 * time.Second
 
-// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. It first
-// waits for the remainder of each HoldAtLeast, and continues in the background if ctx ends meanwhile.
+// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. If a grant has a
+// ReleaseDelay, Close ends everything else and waits for that. It continues in the background if ctx ends meanwhile.
 //
 // An error means that the revocation is not confirmed yet. It continues in the background, and the lease
 // expires after its TTL at the latest. If ctx has already ended, Close still waits for up to two seconds,
 // because a program often exits right after a deferred Close. That wait ends when the lease may have expired.
 func (s *Session) Close(ctx context.Context) error {
-	s.mu.Lock()
-	s.closing = true
-	grants := slices.Collect(maps.Keys(s.boundedGrants))
-	s.mu.Unlock()
-	return afterMinimum(ctx, s.closeNow, grants...)
+	return afterMinimum(ctx, s.closeNow, s.beginClose(ctx)...)
 }
 
 func (s *Session) closeNow(ctx context.Context) error {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -36,6 +37,7 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 	if err != nil {
 		return nil, err
 	}
+	o.deferMinimum = len(names) > 1
 	all, end := context.WithCancelCause(s.life)
 	group := &Group{held: held{all, end, s.life}}
 	waiting, cancel := bounded(ctx, all)
@@ -48,7 +50,7 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 			err = group.Lost()
 		}
 		if err == nil && len(group.grants) == len(sorted) {
-			err = s.bound(o.hold, func() *held { return &group.held }, group.grants...)
+			err = group.bound(waiting, s, o.hold)
 		}
 		if err != nil {
 			_ = group.Release(ctx) // after an error, the release continues in the background
@@ -56,6 +58,17 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 		}
 	}
 	return group, nil
+}
+
+// bound starts the bounds of a group that has all its locks.
+func (g *Group) bound(ctx context.Context, s *Session, h holdTimes) error {
+	if h.least > 0 {
+		err := each(g.grants, func(one *Grant) error { return one.startMinimum(ctx) })
+		if err = cmp.Or(g.Lost(), err); err != nil {
+			return err
+		}
+	}
+	return s.bound(h, func() *held { return &g.held }, g.grants...)
 }
 
 // Grant returns the grant of one of the locks, which has its fencing token. It returns nil for another name.

@@ -36,6 +36,8 @@ type slot struct {
 
 	// The session's mu protects the remaining fields.
 
+	// grant is the owner's grant, or nil.
+	grant *Grant
 	// users counts the owner, callers waiting to own the slot, and the sweeper.
 	users int
 	// inFlight counts the attempts that may still create the entry.
@@ -96,7 +98,7 @@ func (sl *slot) disown(orphan bool) {
 	if sl.sweeping || orphan || sl.attempts > 1 || sl.inDoubtLocked() {
 		sl.sweepLocked()
 	}
-	sl.attempts = 0
+	sl.attempts, sl.grant = 0, nil
 	sl.leaveLocked()
 }
 
@@ -161,7 +163,7 @@ func (sl *slot) clear(sc *scope) (found bool, err error) {
 	if kv == nil {
 		return false, err
 	}
-	return true, sl.s.c.remove(sc.context(), sl.key, kv.CreateRevision)
+	return true, sl.s.c.removeEntry(sc.context(), kv)
 }
 
 // sweep deletes orphans until no more can appear or the session ends.
@@ -201,7 +203,7 @@ func (sl *slot) sweepOnce() bool {
 	if kv == nil {
 		return err == nil
 	}
-	return len(sl.owned) == 0 && sl.s.c.remove(sl.s.life, sl.key, kv.CreateRevision) == nil
+	return len(sl.owned) == 0 && sl.s.c.removeEntry(sl.s.life, kv) == nil
 }
 
 func (sl *slot) stopSweeping() bool {

@@ -21,10 +21,8 @@ type pendingWatch struct {
 	due        time.Time
 }
 
-// scheduleWatch has a new grant watched after watchDelay.
-func (s *Session) scheduleWatch(g *Grant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// scheduleWatchLocked has a new grant watched after watchDelay.
+func (s *Session) scheduleWatchLocked(g *Grant) {
 	u := &s.unwatched
 	g.pending = pendingWatch{prev: u.last, due: time.Now().Add(watchDelay)}
 	if u.last != nil {
