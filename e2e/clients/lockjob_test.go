@@ -17,6 +17,7 @@ import (
 
 	"github.com/creack/pty"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -212,12 +213,20 @@ func TestLockCommandInTerminal(t *testing.T) {
 func TestLockCommandHoldAtLeast(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t)
-	began := time.Now()
-	code, _, _ := outcome(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1s", "--", "sh", "-c", "exit 4"))
-	if took := time.Since(began); code != 4 || took < time.Second {
-		t.Errorf("exit status %d after %v", code, took)
-	}
-	b := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--", "sh", "-c", "echo $$"))
+	eventually(t, "the cluster version", func() bool {
+		probe := &latchkeyv1.AcquireRequest{LockKey: "probe", ClientId: "probe", LeaseTimeMs: 60_000, HoldAtLeastMs: 1}
+		_, err := latchkeyv1.NewLocksClient(s.Conn).Acquire(t.Context(), probe)
+		return err == nil
+	})
+	inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--", "sh", "-c", "exit 4")).wantExit(t, 4, "")
+	inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "0", "--", "true")).wantExit(t, 75, "not free")
+}
+
+// The server rejects a minimum above a year, as it rejects any during an upgrade.
+func TestLockCommandKeepsARejectedMinimum(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t)
+	b := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "10000h", "--", "sh", "-c", "echo $$"))
 	b.out.await(t, "\n")
 	eventually(t, "the command's exit", func() bool { return !alive(must(strconv.Atoi(strings.TrimSpace(b.out.String())))) })
 	inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "0", "--", "true")).wantExit(t, 75, "not free")

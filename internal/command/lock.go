@@ -66,7 +66,7 @@ func lockCommand(s Streams) *cobra.Command {
 	set.IntVar(&f.of, "of", 0, "capacity of the semaphore")
 	set.StringVar(&f.client, "client", "", "client `ID`; enables deadlock detection")
 	set.StringVar(&f.metadata, "metadata", "", "`text` to store with the lock (default \"host=HOST pid=PID\")")
-	set.DurationVar(&f.holdAtLeast, "hold-at-least", 0, "hold the lock this long even if COMMAND exits earlier")
+	set.DurationVar(&f.holdAtLeast, "hold-at-least", 0, "keep the lock unavailable this long even if COMMAND exits earlier")
 	set.DurationVar(&f.holdAtMost, "hold-at-most", 0, "terminate COMMAND and give up the lock after this long")
 	set.DurationVar(&f.killAfter, "kill-after", 0, "kill COMMAND this long after SIGINT, SIGTERM or --hold-at-most")
 	return cmd
@@ -117,13 +117,21 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	var grant *client.Grant
 	defer func() {
 		// Where no server answers the lease ends by itself.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
 		defer cancel()
-		_ = session.Close(closing)
+		if grant == nil || grant.ReleaseDelay() == 0 {
+			_ = session.Close(closing)
+			return
+		}
+		// A signal or failure ends a minimum that the server does not keep. Close would wait for it.
+		_, _ = hedge.Do(closing, new(hedge.Pacer), func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+			return etcd.Revoke(ctx, session.ID())
+		})
 	}()
-	grant, err := f.acquire(ctx, session)
+	grant, err = f.acquire(ctx, session)
 	if errors.Is(err, client.ErrNotAcquired) || errors.Is(err, errNotInTime) || errors.As(err, new(*client.DeadlockError)) {
 		return exitNotAcquired, err
 	}
@@ -162,11 +170,10 @@ func (f *lockFlags) use(ctx context.Context, session *client.Session, grant *cli
 		}
 		return 0, err
 	}
-	minimum := time.After(f.holdAtLeast)
-	if code, err = f.runUnder(ctx, session, grant, limit, s); err != nil || f.holdAtLeast == 0 {
+	if code, err = f.runUnder(ctx, session, grant, limit, s); err != nil || grant.ReleaseDelay() == 0 {
 		return code, err
 	}
-	if err := hold(ctx, grant, minimum); err != nil {
+	if err := hold(ctx, grant, time.After(grant.ReleaseDelay())); err != nil {
 		return exitFailed, err
 	}
 	return code, nil
@@ -196,7 +203,7 @@ func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.
 var errNotInTime = errors.New("the lock was not acquired in time: it is held, or its shard is unavailable or refuses writes")
 
 func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
-	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata)}
+	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata), client.HoldAtLeast(f.holdAtLeast)}
 	if f.shared {
 		opts = append(opts, client.Shared())
 	}
