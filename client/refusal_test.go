@@ -86,3 +86,22 @@ func TestHelpersOutlastFailedLogins(t *testing.T) {
 		})
 	}
 }
+
+func TestStandbyWithAStalePasswordMakesWay(t *testing.T) {
+	t.Parallel()
+	node, admin := startGuarded(t)
+	ctx, healthy := minuteContext(t), New(admin)
+	leader := healthy.Elect("a", "healthy", longTTL, nil)
+	defer leader.Close()
+	_, err := leader.Wait(ctx)
+	check(t, err)
+	config := WithCredentials(clientv3.Config{}, func(context.Context) (string, string, error) { return "u", "u", nil })
+	standby := New(dial(t, config, node).Client).Elect("a", "stale", 2*time.Second, nil)
+	defer standby.Close()
+	awaitKeys(t, healthy, "a", 2)
+	_, err = admin.UserChangePassword(ctx, "u", "other")
+	check(t, err)
+	leader.StepDown()
+	_, err = leader.Wait(ctx)
+	check(t, errors.Join(err, standby.Err()))
+}
