@@ -1,17 +1,18 @@
 // Package client acquires distributed locks on Latchkey or etcd, and notifies a holder before its lease
 // can expire.
 //
-//	c := client.New(etcd) // a *clientv3.Client
-//	session, err := c.Open(ctx, 10*time.Second)
-//	grant, err := session.Acquire(ctx, "accounts/7")
-//	defer grant.Release(ctx)
-//	write(grant.Context(), grant.Token())
+//	c, err := client.Dial(client.Config{Endpoints: endpoints})
+//	defer c.Close(ctx)
+//	err = c.Do(ctx, "accounts/7", func(ctx context.Context, token fence.Token) error { return write(ctx, token) })
+//
+// New uses an existing clientv3 client instead, and Client.Open starts a session for many locks.
 //
 // A session is a lease that is renewed in the background. All of its locks end with it. A grant's
 // context is cancelled before the lease can expire on the server. A write that is already in flight can
 // still arrive late, so send the fencing token with it and check that at the resource with package fence.
 //
-// Client.Lead runs a function as the only leader of an election, and Client.Observe follows the leader.
+// Client.Lead runs a function as the only leader of an election, Client.Elect campaigns in the background, and
+// Client.Observe follows the leader.
 // Session.AcquireAll takes several locks at once. HoldAtMost and HoldAtLeast bound a hold, Client.SetListener
 // reports events, and WithCredentials lets locks survive a password change.
 //
