@@ -6,13 +6,16 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /** The future of an {@link Acquisition} (the root), or one derived from it. It tracks the demand for the result. */
 final class AcquireFuture<T> extends CompletableFuture<T> {
@@ -21,6 +24,8 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
 
     // The acquisition's monitor guards the fields below.
     private final List<AcquireFuture<?>> derived = new ArrayList<>();
+    /** The stages that are to get the result, while none has started and nobody else can have seen it. */
+    private final List<AcquireFuture<?>> receivers = new ArrayList<>();
     /** The number of dependents that the client itself has added. */
     private int internal;
     private int readers;
@@ -105,6 +110,7 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
         AcquireFuture<U> next = new AcquireFuture<>(acquisition, false);
         synchronized (acquisition) {
             if (acquisition.finished()) {
+                receivers.clear();
                 return new CompletableFuture<>();
             }
             derived.add(next);
@@ -114,18 +120,49 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
     }
 
     @Override
+    public <U> CompletableFuture<U> thenApply(Function<? super T, ? extends U> function) {
+        return gated(gate -> super.thenApply(gate.andThen(function)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenApplyAsync(Function<? super T, ? extends U> function) {
+        return gated(gate -> super.thenApplyAsync(gate.andThen(function)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenApplyAsync(Function<? super T, ? extends U> function, Executor executor) {
+        return gated(gate -> super.thenApplyAsync(gate.andThen(function), executor));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenCompose(Function<? super T, ? extends CompletionStage<U>> function) {
+        return gated(gate -> super.thenCompose(gate.andThen(function)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenComposeAsync(Function<? super T, ? extends CompletionStage<U>> function) {
+        return gated(gate -> super.thenComposeAsync(gate.andThen(function)));
+    }
+
+    @Override
+    public <U> CompletableFuture<U> thenComposeAsync(Function<? super T, ? extends CompletionStage<U>> function,
+            Executor executor) {
+        return gated(gate -> super.thenComposeAsync(gate.andThen(function), executor));
+    }
+
+    @Override
     public CompletableFuture<Void> thenAccept(Consumer<? super T> action) {
-        return asAction(super.thenAccept(action));
+        return asAction(gated(gate -> super.thenAccept(after(gate, action))));
     }
 
     @Override
     public CompletableFuture<Void> thenAcceptAsync(Consumer<? super T> action) {
-        return asAction(super.thenAcceptAsync(action));
+        return asAction(gated(gate -> super.thenAcceptAsync(after(gate, action))));
     }
 
     @Override
     public CompletableFuture<Void> thenAcceptAsync(Consumer<? super T> action, Executor executor) {
-        return asAction(super.thenAcceptAsync(action, executor));
+        return asAction(gated(gate -> super.thenAcceptAsync(after(gate, action), executor)));
     }
 
     @Override
@@ -154,6 +191,13 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
         return false;
     }
 
+    /** Prepares for the result. The caller holds the monitor. */
+    void noteReceivers() {
+        if (!isRead()) {
+            derived.stream().filter(stage -> !stage.settled()).forEach(receivers::add);
+        }
+    }
+
     /** Like isDone, but it does not count as demand. */
     boolean settled() {
         return super.isDone();
@@ -177,14 +221,51 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
             return false;
         }
         open.addAll(derived);
-        boolean combined = getNumberOfDependents() > derived.size() + internal; // by allOf, for example
-        return readers > 0 || sideEffect || combined || !root && !givenUp && derived.isEmpty();
+        return isRead() || sideEffect || !root && !givenUp && derived.isEmpty();
+    }
+
+    /** Reports whether a thread waits, or an untracked future such as that of allOf. */
+    private boolean isRead() {
+        return readers > 0 || getNumberOfDependents() > derived.size() + internal;
+    }
+
+    /** Adds a stage whose function first calls a gate. An executor can reject it, or start it too late. */
+    private <U> CompletableFuture<U> gated(Function<UnaryOperator<T>, CompletableFuture<U>> add) {
+        CompletableFuture<U> stage = add.apply(this::pass);
+        if (root && stage instanceof AcquireFuture<U> tracked) {
+            tracked.afterCompletion(() -> {
+                synchronized (acquisition) {
+                    if (receivers.remove(tracked) && receivers.isEmpty()) {
+                        acquisition.takeBack();
+                    }
+                }
+                acquisition.review();
+            });
+        }
+        return stage;
+    }
+
+    private T pass(T value) {
+        synchronized (acquisition) {
+            if (!receivers.isEmpty()) {
+                receivers.clear();
+                acquisition.takeBackIfLost();
+            }
+        }
+        acquisition.review();
+        return super.getNow(value); // throws if the grant was taken back
+    }
+
+    private static <T> Consumer<T> after(UnaryOperator<T> gate, Consumer<? super T> action) {
+        Objects.requireNonNull(action, "action");
+        return value -> action.accept(gate.apply(value));
     }
 
     /** Adds a reader. It needs to leave only while the future is incomplete. */
     private void enter() {
         synchronized (acquisition) {
             readers++;
+            receivers.clear();
         }
         acquisition.review();
     }

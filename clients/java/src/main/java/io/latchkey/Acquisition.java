@@ -13,7 +13,7 @@ import java.util.function.Supplier;
  * until somebody wants the result. If nobody does in time, the acquire is suspended: it releases the grant or leaves
  * the queue. It starts again if the application returns.
  *
- * <p>Invariant: once the future has completed with a grant, only the application releases it.
+ * <p>Invariant: once a thread or a continuation may have seen the grant, only the application releases it.
  */
 final class Acquisition<T> {
     /** How long a grant is kept after a wait was given up. */
@@ -33,6 +33,9 @@ final class Acquisition<T> {
     private CompletableFuture<T> attempt;
     /** A result with a grant that nobody has asked for yet, or null. */
     private T unclaimed;
+    private Optional<Grant> delivered = Optional.empty();
+    /** If set, it replaces the root's result. */
+    private LockLostException takenBack;
     /** Whether the root is complete, or a thread is about to complete it. */
     private boolean finished;
     private boolean givenUp;
@@ -80,6 +83,20 @@ final class Acquisition<T> {
         return unclaimed != null;
     }
 
+    /** Releases a delivered grant that nobody has seen. The caller must then call {@link #review}. */
+    synchronized void takeBack() {
+        delivered.ifPresent(grant -> {
+            grant.abandon();
+            takenBack = grant.endCause();
+        });
+    }
+
+    synchronized void takeBackIfLost() {
+        if (delivered.filter(Grant::isHeld).isEmpty()) {
+            takeBack();
+        }
+    }
+
     /** Acts on a change of the demand or the time. It can run continuations. */
     void review() {
         decide().run();
@@ -87,7 +104,7 @@ final class Acquisition<T> {
 
     private synchronized Runnable decide() {
         if (finished) {
-            return NOTHING;
+            return takenBack == null ? NOTHING : () -> root.obtrudeException(takenBack);
         }
         timer.cancel(false);
         long idle = Clock.now() - idleSince;
@@ -152,6 +169,8 @@ final class Acquisition<T> {
 
     private Runnable deliver(T value) {
         unclaimed = null;
+        delivered = grantOf.apply(value);
+        root.noteReceivers();
         stop();
         return () -> {
             try {

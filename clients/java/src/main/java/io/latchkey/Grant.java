@@ -98,9 +98,7 @@ public final class Grant implements AutoCloseable {
      */
     public void check() {
         if (!isHeld()) {
-            synchronized (mutex) {
-                throw loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
-            }
+            throw endCause();
         }
     }
 
@@ -178,6 +176,10 @@ public final class Grant implements AutoCloseable {
     /** Like {@link #isHeld}, but it announces no loss, and so never blocks. */
     boolean isLeased() {
         return !closed && loss == null && !session.evicted.fired() && session.remaining() > 0;
+    }
+
+    LockLostException endCause() {
+        return loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
     }
 
     boolean wasLost() {

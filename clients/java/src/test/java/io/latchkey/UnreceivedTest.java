@@ -9,8 +9,12 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Consumer;
@@ -106,6 +110,38 @@ class UnreceivedTest extends WithServer {
         awaitHolders(1);
         assertEquals(Optional.empty(), client.tryLock(name, LONG, Duration.ofMillis(1500)));
         future.getNow(null).close();
+    }
+
+    @Test
+    void releasedIfAnExecutorNeverStartsTheContinuation() throws Exception {
+        ExecutorService stopped = Executors.newSingleThreadExecutor();
+        stopped.shutdown();
+        expectRelease(List.of(future -> future.thenAcceptAsync(Grant::close, stopped),
+                future -> future.thenComposeAsync(Grant::closeAsync, stopped)));
+        BlockingQueue<Runnable> backlog = new LinkedBlockingQueue<>();
+        for (boolean read : List.of(false, true)) {
+            CompletableFuture<Grant> future = client.acquireAsync(name, LONG);
+            CompletableFuture<Long> stage = future.thenApplyAsync(Grant::token, backlog::add);
+            backlog.take();
+            Grant grant = read ? future.get() : null;
+            stage.cancel(true);
+            if (read) {
+                grant.check();
+            } else {
+                assertThrows(ExecutionException.class, future::get);
+                awaitHolders(0);
+            }
+        }
+    }
+
+    @Test
+    void continuationThatStartsLateGetsNoLostGrant() throws Exception {
+        BlockingQueue<Runnable> backlog = new LinkedBlockingQueue<>();
+        CompletableFuture<Long> stage = client.acquireAsync(name, LONG).thenApplyAsync(Grant::token, backlog::add);
+        Runnable queued = backlog.take();
+        client.close();
+        queued.run();
+        assertInstanceOf(LockLostException.class, assertThrows(ExecutionException.class, stage::get).getCause());
     }
 
     /** Gives up a waiter in each way, and then frees the lock. */
