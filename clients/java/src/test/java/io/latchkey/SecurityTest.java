@@ -28,6 +28,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.KeyStoreBuilderParameters;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSession;
 import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
@@ -186,7 +187,8 @@ class SecurityTest {
             eventually(() -> Clock.now() + grant.remaining().toNanos() > firstExpiry + TTL.toNanos() / 8);
             hang.set(true);
             var resumable = slow.getClientSessionContext();
-            resumable.getIds().asIterator().forEachRemaining(id -> resumable.getSession(id).invalidate());
+            resumable.getIds().asIterator().forEachRemaining( // a session also invalidates its children
+                    id -> Optional.ofNullable(resumable.getSession(id)).ifPresent(SSLSession::invalidate));
             for (int i = 0; i < 10; i++) {
                 client.acquireAsync("jobs/burst", WithServer.LONG);
             }
