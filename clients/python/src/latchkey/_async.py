@@ -1,7 +1,8 @@
 """The asyncio client."""
 
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, ParamSpec, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, Unpack
 
 from ._block import lock_call, overridable
 from ._caller import Caller
@@ -11,6 +12,7 @@ from ._core import BaseClient, Closed
 from ._decorate import Decorator
 from ._election import Candidacy, Leader, check_election, next_leader, read_leader
 from ._grant import AsyncGrant, acquire_async
+from ._handover import TaskHandover, note_creator
 from ._lead import lead_async
 from ._lock import AsyncLock
 from ._request import Holder, LockOptions, LockRequest, Names, read_holders
@@ -32,6 +34,13 @@ class AsyncClient(BaseClient):
     """
 
     _asynchronous = True
+
+    if not TYPE_CHECKING:  # it would hide misspelled attributes from type checkers
+
+        def __getattribute__(self, name: str) -> object:
+            if name == "acquire":  # the body of an async def cannot tell which task called it
+                note_creator()
+            return super().__getattribute__(name)
 
     async def __aenter__(self) -> Self:
         return self
@@ -97,7 +106,8 @@ class AsyncClient(BaseClient):
             hold_at_least=hold_at_least,
             hold_at_most=hold_at_most,
         )
-        return await acquire_async(self._core, request, Tether(Caller.of_task()))
+        handover = TaskHandover(inspect.currentframe())
+        return await acquire_async(self._core, request, Tether(Caller.of_task()), handover)
 
     async def holders(self, name: str) -> list[Holder]:
         """Return the holders of a lock. The result can be outdated when it arrives."""

@@ -143,6 +143,4 @@ class AsyncBlock(_Block):
 def _retether(grant: BaseGrant, tether: Tether) -> None:
     """Tie a grant from `acquire` to a block."""
     tether.grant = weakref.ref(grant)
-    previous, grant._session.tether = grant._session.tether, tether
-    if isinstance(previous, Tether):
-        previous.caller.forget()
+    grant._session.tether = tether

@@ -6,6 +6,7 @@ import threading
 import weakref
 from typing import Any
 
+from ._handover import Fate
 from ._native import original
 
 
@@ -22,14 +23,11 @@ class Caller:
     def __init__(self, task: asyncio.Task[Any] | None = None) -> None:
         self._thread = weakref.ref(_current_thread())
         self._loop = None if task is None else task.get_loop()
-        self._failed = False
+        self._fate = Fate.of(task) if task else None
         greenlet = getattr(sys.modules.get("greenlet"), "getcurrent", lambda: None)()
         if greenlet is not None and greenlet.parent is None:
             greenlet = None
         self._who = next(weakref.ref(one) for one in (task, greenlet, _current_thread()) if one is not None)
-        self._task = task and weakref.ref(task)
-        if task is not None:
-            task.add_done_callback(self._task_done)
 
     @classmethod
     def of_task(cls) -> "Caller":
@@ -60,19 +58,10 @@ class Caller:
 
         A task that returns has not died: `gather` and `wait_for` acquire in a task on behalf of another.
         """
-        if self._loop is not None:
-            return self._failed or self.loop_closed
+        if self._fate is not None:
+            return self._fate.failed or self.loop_closed
         who = self._who()
         return who is None or getattr(who, "dead", False)
-
-    def forget(self) -> None:
-        """Stop following the task, so that a long-lived one collects no callbacks. Call it on its loop."""
-        if task := self._task and self._task():
-            task.remove_done_callback(self._task_done)
-
-    def _task_done(self, task: asyncio.Task[Any]) -> None:
-        # task.exception() would suppress asyncio's report of an exception that nobody has retrieved.
-        self._failed = task.cancelled() or getattr(task, "_exception", None) is not None
 
 
 def _current_thread() -> _Alive:

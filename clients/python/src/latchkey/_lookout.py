@@ -35,4 +35,3 @@ class Lookout:
                 self.on_end()
             self.ended.set()
             self._notified.set()
-            self.session.tether.caller.forget()

@@ -34,7 +34,7 @@ DIAGNOSIS_TIMEOUT = 0.25
 TAKEN = "it was force-released, or its lease ended"
 HOLD_LIMIT = "it was held for hold_at_most"
 RELEASED = "it was released"
-ABANDONED = "its block was interrupted, or its thread or task died"
+ABANDONED = "its block was interrupted, its thread or task died, or nobody received its grant"
 # The reasons that the application did not bring about. None stands for a lease that ran out.
 LOSSES = (None, TAKEN, HOLD_LIMIT)
 

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 
 from ._caller import Caller
 from ._frames import Anchor
+from ._handover import Handover
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -23,6 +24,7 @@ class Tether:
         self.caller = caller
         self.anchor = anchor  # the frame that cannot go on without leaving the block
         self.grant: weakref.ref[Any] | None = None
+        self.handover: Handover | None = None
         self.of_candidate = False  # whether a background election ends the session
         self._block = block and weakref.ref(block)
         statement = block and block._statement
@@ -40,6 +42,8 @@ class Tether:
             return self._statement() is None or self.caller.loop_closed
         if self.has_grant or self.of_candidate:
             return False
+        if self.handover is not None and self.handover.failed:
+            return True
         # A running caller may drop its grant on purpose, to hold the lock until it closes the client.
         return self._block() is None if self._block else self.caller.died
 
