@@ -1,11 +1,15 @@
+import asyncio
 import base64
 import contextlib
 import shutil
 import ssl
 import subprocess
+import threading
+import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE, Server
+from conftest import PATIENCE, Server, eventually
 
 import latchkey
 
@@ -138,3 +142,54 @@ def test_tls_without_authorities_trusts_those_of_the_system(tls):
 def test_tls_of_another_type(tls):
     with pytest.raises(TypeError, match="SSLContext"):
         latchkey.Client("https://127.0.0.1:1", tls=tls)
+
+
+def test_waiter_has_no_large_buffer(secure):
+    count = 20
+
+    async def main():
+        async with latchkey.AsyncClient(secure.address, tls=secure.tls, **LOGIN) as client:
+            await client.acquire("jobs/f", ttl=600)
+            tracemalloc.start()
+            try:
+                waiters = [asyncio.create_task(client.acquire("jobs/f", ttl=600)) for _ in range(count)]
+                await asyncio.to_thread(secure.await_waiters, "jobs/f", count)
+                used = tracemalloc.get_traced_memory()[0]
+            finally:
+                tracemalloc.stop()
+        await asyncio.gather(*waiters, return_exceptions=True)
+        return used
+
+    assert asyncio.run(main()) / count < 200 << 10
+
+
+def test_large_messages(secure):
+    value = "x" * 500_000
+    with latchkey.Client(secure.address, tls=secure.tls, **LOGIN) as client:
+        assert client.lead("jobs/g", lambda _: client.leader("jobs/g").value, value=value) == value
+
+
+def test_hanging_certificate_checks_stop_no_client(secure, monkeypatch):
+    """Packages such as truststore check the certificate in do_handshake."""
+    monkeypatch.setattr("latchkey._workers.HANG_TIMEOUT", 0.05)
+    resume, hanging, returned = threading.Event(), [], []
+
+    class Checking(ssl.SSLObject):
+        def do_handshake(self):
+            super().do_handshake()
+            if len(hanging) < 6:
+                hanging.append(self)
+                returned.append(resume.wait(PATIENCE))
+
+    tls = ssl.create_default_context(cafile=secure.cert)
+    tls.sslobject_class = Checking
+    with (
+        ThreadPoolExecutor(8) as pool,
+        latchkey.Client(secure.address, tls=tls, request_timeout=PATIENCE, **LOGIN) as client,
+        latchkey.Client(secure.address, tls=secure.tls, **LOGIN) as other,
+    ):
+        for _ in range(6):
+            pool.submit(client.holders, "jobs/h")
+        eventually(lambda: len(hanging) >= 6)
+        assert other.holders("jobs/h") == client.holders("jobs/h") == returned == []
+        resume.set()

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import enum
 import math
+import re
 import socket
 from collections.abc import AsyncIterator
 from typing import Any
@@ -17,7 +18,8 @@ import h11
 from ._endpoint import Endpoint
 from ._engine import Engine
 from ._resolver import Address, Resolver
-from ._tls import ContextSource
+from ._tls import Channel, ContextSource
+from ._workers import Offload
 
 MAX_IDLE = 16
 # Seconds for which an idle connection is kept: less than the 60 s of common proxies.
@@ -25,6 +27,10 @@ IDLE_TIMEOUT = 50.0
 # Seconds to wait for a connection if the host has further addresses.
 NEXT_ADDRESS_DELAY = 1.0
 MAX_RESPONSE_BYTES = 32 << 20
+MAX_HEAD_BYTES = 256 << 10
+
+# RFC 9112 requires a recipient to accept whitespace before a chunk extension, but h11 rejects it.
+_PADDED_CHUNK_SIZE = re.compile(rb"^([0-9A-Fa-f]+)[ \t]+;")
 
 
 class Use(enum.Flag):
@@ -41,7 +47,12 @@ class Connection(asyncio.Protocol):
 
     def __init__(self, engine: Engine, raw: socket.socket) -> None:
         self._engine, self._raw = engine, raw
-        self._http = h11.Connection(h11.CLIENT)
+        self._http = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
+        self._channel: Channel | None = None  # set after the TLS handshake
+        self._unparsed = bytearray()
+        self._chunked = False
+        self._before_chunk = False  # whether the next line that is not empty has a chunk's size
+        self._failure = "the connection was closed"
         self._transport: asyncio.Transport | None = None
         self._readable = asyncio.Event()
         self._received = 0
@@ -54,15 +65,22 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._received += len(data)
-        if self.expiry is not None or self._received > MAX_RESPONSE_BYTES:
+        if self._channel is not None:
+            try:
+                data = self._channel.decrypt(data)
+                self._write(b"")
+            except OSError as error:
+                self._failure = str(error)
+                return self.close()
+        if (data and self.expiry is not None) or self._received > MAX_RESPONSE_BYTES:
+            return self.close()
+        self._unparsed += data
+        self._readable.set()
+        if self._channel is not None and self._channel.ended:
             self.close()
-        else:
-            self._http.receive_data(data)
-            self._readable.set()
 
     def connection_lost(self, error: Exception | None) -> None:
         self.closed = True
-        self._http.receive_data(b"")
         self._readable.set()
         self._engine.loop.call_soon(self._engine.descriptors.refill)
 
@@ -75,14 +93,24 @@ class Connection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
+    async def start_tls(self, channel: Channel, offload: Offload) -> None:
+        while True:
+            reply, done = await channel.handshake(self._take(len(self._unparsed)), offload)
+            self._write(reply)
+            if done:
+                self._channel = channel
+                return self.data_received(self._take(len(self._unparsed)))
+            while not self._unparsed:
+                await self._await_data()
+
     async def send(self, target: str, headers: list[tuple[str, str]], body: bytes) -> int:
         """Send a POST request, and return the status of its response."""
-        if self.closed or self._transport is None:
-            raise ConnectionError("the connection was closed")
+        if self.closed:
+            raise ConnectionError(self._failure)
         self._received = 0
         head = h11.Request(method="POST", target=target, headers=headers)
         for part in head, h11.Data(data=body), h11.EndOfMessage():
-            self._transport.write(self._http.send(part) or b"")
+            self._write(self._http.send(part) or b"")
         while not isinstance(event := await self._next_event(), h11.Response):
             pass
         self.retry_after = dict(event.headers).get(b"retry-after", b"")
@@ -109,19 +137,51 @@ class Connection(asyncio.Protocol):
         if self.closed or http.their_state is not h11.DONE or http.our_state is not h11.DONE:
             return False
         http.start_next_cycle()
-        return not http.trailing_data[0]
+        return not http.trailing_data[0] and not self._unparsed
 
     async def _next_event(self) -> object:
         try:
             while (event := self._http.next_event()) is h11.NEED_DATA:
-                self._readable.clear()
-                await self._readable.wait()
+                if (data := self._next_line()) or self.closed:
+                    self._http.receive_data(data)
+                else:
+                    await self._await_data()
         except h11.ProtocolError as error:
-            text = "the connection was closed" if self.closed else f"invalid HTTP response: {error}"
-            raise ConnectionError(text) from None
+            raise ConnectionError(
+                self._failure if self.closed else f"invalid HTTP response: {error}"
+            ) from None
         if event is h11.PAUSED or isinstance(event, h11.ConnectionClosed):
-            raise ConnectionError("the connection was closed")
+            raise ConnectionError(self._failure)
+        if isinstance(event, h11.Response):
+            self._before_chunk = self._chunked = b"transfer-encoding" in dict(event.headers)
+        else:
+            self._before_chunk = isinstance(event, h11.Data) and event.chunk_end
         return event
+
+    def _next_line(self) -> bytes:
+        """Return the input up to the end of a line. Only a chunk's size has to be complete."""
+        end = self._unparsed.find(b"\n") + 1
+        if not self._before_chunk:
+            is_body = self._http.their_state is h11.SEND_BODY
+            return self._take(end if end and (self._chunked or not is_body) else len(self._unparsed))
+        line = self._take(end)
+        self._before_chunk = not line.strip()
+        return _PADDED_CHUNK_SIZE.sub(rb"\1;", line)
+
+    def _take(self, count: int) -> bytes:
+        data = bytes(self._unparsed[:count])
+        del self._unparsed[:count]
+        return data
+
+    async def _await_data(self) -> None:
+        if self.closed:
+            raise ConnectionError(self._failure)
+        self._readable.clear()
+        await self._readable.wait()
+
+    def _write(self, data: bytes) -> None:
+        if self._transport is not None and not self.closed:
+            self._transport.write(self._channel.encrypt(data) if self._channel else data)
 
 
 class Connections:
@@ -131,6 +191,7 @@ class Connections:
         self.url = endpoint.url
         self._engine, self._endpoint, self._timeout = engine, endpoint, timeout
         self._tls = tls if endpoint.secure else None
+        self._offload = Offload(engine)
         self._resolver = Resolver(endpoint.host, endpoint.port)
         self._idle: dict[bool, list[Connection]] = {False: [], True: []}  # by whether they are vital
         self._draining: asyncio.Task[None] | None = None
@@ -167,6 +228,10 @@ class Connections:
         self._draining = self._engine.spawn(connection.discard_response())
         self._draining.add_done_callback(lambda _: timer.cancel())
         self._draining.add_done_callback(lambda _: self._put(connection, idle))
+
+    def close(self) -> None:
+        self.close_idle()
+        self._offload.close()
 
     def close_idle(self, before: float = math.inf) -> None:
         """Close the connections that became idle before a time of the loop."""
@@ -209,7 +274,6 @@ class Connections:
 
     async def _connect_to(self, address: Address, vital: bool, timeout: float | None) -> Connection:
         loop, descriptors = self._engine.loop, self._engine.descriptors
-        tls = self._tls() if self._tls else None
         raw = descriptors.new_socket(address[0], vital)
         try:
             async with asyncio.timeout(timeout):
@@ -220,9 +284,10 @@ class Connections:
                 descriptors.refill()
             raise
         connection = Connection(self._engine, raw)
-        hostname = self._endpoint.host if tls else None
         try:
-            await loop.create_connection(lambda: connection, sock=raw, ssl=tls, server_hostname=hostname)
+            await loop.create_connection(lambda: connection, sock=raw)
+            if self._tls is not None:
+                await connection.start_tls(Channel(self._tls, self._endpoint.server_name), self._offload)
         except BaseException:
             connection.close()
             raise

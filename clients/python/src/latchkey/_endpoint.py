@@ -18,8 +18,13 @@ class Endpoint:
     prefix: str  # of all paths
 
     @property
+    def server_name(self) -> str:
+        """The host without an IPv6 zone, which has a meaning only on this machine."""
+        return self.host.partition("%")[0]
+
+    @property
     def authority(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
+        host = f"[{self.server_name}]" if ":" in self.host else self.host
         return host if self.port == (443 if self.secure else 80) else f"{host}:{self.port}"
 
 
@@ -65,6 +70,7 @@ def _parse(endpoint: str, require_tls: bool) -> Endpoint:
         host = ""
     if not re.fullmatch(r"[\w.:%~-]+", host):
         raise _InvalidHost(f"invalid endpoint {endpoint!r}: its host is not a DNS name or IP address")
+    host = re.sub(r"%25(?=[A-Za-z])", "%", host)  # a URL escapes the separator of an IPv6 zone
     path = posixpath.normpath(url.path) if {".", ".."} & set(url.path.split("/")) else url.path
     prefix = urllib.parse.quote(path.rstrip("/"), safe="/%:@!$&'()*+,;=")
     return Endpoint(text.rstrip("/"), secure, host, port or (443 if secure else 80), prefix)

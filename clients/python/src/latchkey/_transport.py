@@ -74,7 +74,8 @@ class Transport:
 
     async def close(self) -> None:
         """Free the connections and threads. Releases that are being retried can still send requests."""
-        self.close_idle()
+        for pool in self._pools:
+            pool.close()
         if self._credentials is not None:
             self._credentials.close()
         await self.events.close()

@@ -3,17 +3,24 @@
 import _queue
 import asyncio
 import functools
+import math
 import weakref
 from collections.abc import Callable
+from typing import TypeVar
 
 from ._engine import Engine
+from ._flag import Result
 from ._native import start_thread
 
 # Seconds between two attempts to start a thread in a process that is at its limit.
 START_INTERVAL = 0.1
 # The longest time for which calls that hang prevent another, in seconds.
 MAX_HANG = 30.0
+# The concurrent calls of an Offload, not counting those that have run for so many seconds.
+MAX_OFFLOADED = 4
+HANG_TIMEOUT = 1.0
 
+T = TypeVar("T")
 Job = Callable[[], None]
 # In the queue, a weak reference ends one thread.
 Stop = weakref.ref["Workers"]
@@ -77,6 +84,32 @@ class Workers:
                 self._threads += 1
         except RuntimeError:
             self._retry = self._engine.loop.call_later(START_INTERVAL, self._resize)
+
+
+class Offload:
+    """Runs a few blocking calls at a time. One that hangs gives up its place."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine, self._workers = engine, Workers(engine, math.inf)
+        self._places = asyncio.Semaphore(MAX_OFFLOADED)
+
+    async def run(self, function: Callable[[], T]) -> T:
+        result = Result[T]()
+
+        def job() -> None:
+            try:
+                result.succeed(function())
+            except BaseException as error:
+                result.fail(error if isinstance(error, Exception) else OSError(repr(error)))
+
+        await self._places.acquire()
+        self._workers.submit(job)
+        turn = asyncio.wait_for(result.wait_async(), hang_timeout(HANG_TIMEOUT, self._workers.pending))
+        self._engine.spawn(turn).add_done_callback(lambda _: self._places.release())
+        return await result.get_async()
+
+    def close(self) -> None:
+        self._workers.close()
 
 
 def _work(jobs: "_queue.SimpleQueue[Job | Stop]", _owner: Stop) -> None:
