@@ -16,6 +16,7 @@ import pytest
 
 import latchkey
 from latchkey import _session
+from latchkey._responses import ACQUIRE
 
 PATIENCE = 60
 
@@ -189,6 +190,9 @@ class Endpoint(http.server.ThreadingHTTPServer):
 @pytest.fixture(scope="session")
 def server(tmp_path_factory):
     with contextlib.closing(Server(tmp_path_factory.mktemp("server"), "--initial-splits=m")) as server:
+        # A new cluster rejects a minimum hold until it has raised its version.
+        probe = {"lock_key": "probe", "client_id": "probe", "lease_time_ms": 1000, "hold_at_least_ms": 1}
+        eventually(lambda: server.http.post(ACQUIRE, json=probe).status_code == 200)
         yield server
 
 
@@ -204,6 +208,14 @@ def endpoint(server):
         threading.Thread(target=endpoint.serve_forever, args=(0.01,), daemon=True).start()
         yield endpoint
         endpoint.shutdown()
+
+
+@pytest.fixture
+def old_node(endpoint):
+    """The address of a node that rejects a minimum hold, as release 1.0 does."""
+    rejection = 400, {"error": "latchkey: hold_at_least_ms is not known", "field": "hold_at_least_ms"}
+    endpoint.responses[ACQUIRE] = lambda request: rejection if "hold_at_least_ms" in request else None
+    return endpoint.address
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from conftest import PATIENCE, eventually, run_program
 
 import latchkey
 from latchkey import _session
-from latchkey._responses import CLOSE_SESSION
+from latchkey._responses import ACQUIRE, CLOSE_SESSION
 
 BOUND = 0.5
 
@@ -63,15 +63,16 @@ def test_blocked_event_loop_does_not_keep_the_lock(server, name, monkeypatch):
         asyncio.run(main())
 
 
-def test_equal_bounds_are_no_loss(server, client, name):
+def test_equal_bounds_are_no_loss(server, old_node, name):
+    client = latchkey.Client(old_node)
     started = time.monotonic()
     assert client.skip_if_busy(name, hold_at_least=1, hold_at_most=1)(lambda: "ran")() == "ran"
     assert time.monotonic() - started >= 1
     assert server.tokens(name) == []
 
 
-def test_loss_ends_the_minimum(server, client, name, fast_renewals):
-    with ThreadPoolExecutor() as pool:
+def test_loss_ends_the_minimum(server, old_node, name, fast_renewals):
+    with ThreadPoolExecutor() as pool, latchkey.Client(old_node) as client:
         job = pool.submit(client.lock(name, hold_at_least=600)(lambda: None))
         eventually(lambda: any(session.released for session in client._core.sessions.copy()))
         server.force_release(name, *server.tokens(name))
@@ -79,9 +80,10 @@ def test_loss_ends_the_minimum(server, client, name, fast_renewals):
             job.result(PATIENCE)
 
 
-def test_cancelled_release_keeps_the_minimum(server, name):
+@pytest.mark.parametrize("old", [False, True])
+def test_cancelled_release_keeps_the_minimum(server, old_node, name, old):
     async def main():
-        async with latchkey.AsyncClient(server.address) as client:
+        async with latchkey.AsyncClient(old_node if old else server.address) as client:
             started = time.monotonic()
             grant = await client.acquire(name, ttl=600, hold_at_least=BOUND)
             releasing = asyncio.create_task(grant.release())
@@ -105,7 +107,7 @@ def test_grant_of_a_cancelled_acquire_has_no_minimum(server, name):
     asyncio.run(main())
 
 
-def test_exit_waits_for_the_minimum_but_a_child_does_not(server, name):
+def test_exit_waits_for_the_minimum_but_a_child_does_not(server, old_node, name):
     program = """
 import atexit, os, sys, time
 atexit.register(lambda: print(time.monotonic() - started >= 1))
@@ -118,7 +120,7 @@ if os.fork() == 0:
     os._exit(0)
 os.wait()
 """
-    assert run_program(program, server.address, name) == ["True"]
+    assert run_program(program, old_node, name) == ["True"]
     assert server.tokens(name) == []
 
 
@@ -129,3 +131,62 @@ def test_maximum_frees_the_rest_of_a_lost_set(server, client, name, fast_renewal
     )
     eventually(lambda: not server.tokens(name + "-other"))
     assert not grant.held
+
+
+@pytest.mark.parametrize("end", ["release", "close", "exit", "SIGTERM", "crash", "asyncio.timeout"])
+def test_server_keeps_the_minimum(server, client, name, end):
+    program = """
+import asyncio, contextlib, latchkey, os, signal, sys
+address, end, *names = sys.argv[1:]
+client, options = latchkey.Client(address), {"ttl": 2 if end == "crash" else 600, "hold_at_least": 600}
+
+async def time_out():
+    async with latchkey.AsyncClient(address) as client, asyncio.timeout(None) as limit:
+        async with client.lock(names, **options):
+            limit.reschedule(0)
+            await asyncio.sleep(600)
+
+if end == "asyncio.timeout":
+    with contextlib.suppress(TimeoutError):
+        asyncio.run(time_out())
+elif end == "SIGTERM":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    with client, client.lock(names, **options):
+        signal.raise_signal(signal.SIGTERM)
+else:
+    grant = client.acquire(names, **options)
+    {"release": grant.release, "close": client.close, "exit": sys.exit, "crash": lambda: os._exit(0)}[end]()
+"""
+    names = [name, "z" + name]  # on two shards
+    run_program(program, server.address, end, *names)
+    eventually(lambda: not any(map(server.tokens, names)))
+    for one in names:
+        with pytest.raises(latchkey.NotAcquired, match="minimum hold"):
+            client.acquire(one, timeout=0)
+
+
+def test_client_keeps_a_minimum_that_the_grant_does_not_report(endpoint, name):
+    def drop_field(request):
+        del request["hold_at_least_ms"]
+
+    endpoint.responses[ACQUIRE] = drop_field
+    with latchkey.Client(endpoint.address) as client:
+        started = time.monotonic()
+        client.acquire(name, hold_at_least=BOUND).release()
+        assert time.monotonic() - started >= BOUND
+
+
+def test_wait_for_a_minimum_keeps_nothing_else(server, old_node, client, name, fast_renewals):
+    with ThreadPoolExecutor() as pool, client.lock(name + "-busy"):
+        closing = latchkey.Client(old_node)
+        kept = closing.acquire(name, ttl=600, hold_at_least=PATIENCE)
+        closing.acquire(name + "-other", ttl=600)
+        closing.elect(name + "-election", ttl=600).wait_leader(PATIENCE)
+        waiter = pool.submit(closing.acquire, name + "-busy", ttl=600)
+        server.await_waiters(name + "-busy", 1)
+        closed = pool.submit(closing.close)
+        assert "closed" in str(waiter.exception(PATIENCE))
+        server.await_waiters(name + "-busy", 0)
+        eventually(lambda: not server.tokens(name + "-other") + server.tokens(name + "-election"))
+        assert not closed.done()
+        server.force_release(name, kept.token)

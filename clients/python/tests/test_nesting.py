@@ -7,7 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE, run_program
+from conftest import PATIENCE, eventually, run_program
 
 import latchkey
 
@@ -64,6 +64,16 @@ def test_nested_shared_lock_after_a_waiter_that_gives_up(server, client, name):
         server.await_waiters(name, 1)
         assert client.acquire(name, shared=True).held
         assert isinstance(writer.exception(), latchkey.NotAcquired)
+
+
+def test_nested_shared_lock_after_a_waiter_that_stays(server, client, name, monkeypatch, caplog):
+    monkeypatch.setattr("latchkey._request.NESTED_WARNING", 0)
+    with ThreadPoolExecutor() as pool, client.lock(name, shared=True):
+        pool.submit(client.acquire, name, timeout=PATIENCE)
+        writer = server.await_waiters(name, 1)[0]["fencing_token"]
+        pool.submit(lambda: (eventually(lambda: name in caplog.text), server.force_release(name, writer)))
+        assert client.acquire(name, shared=True).held
+        assert "holds a share" in caplog.text
 
 
 def test_task(server, name):

@@ -91,7 +91,7 @@ class AsyncClient(BaseClient):
         capacity, permits: take `permits` from a semaphore that has `capacity` of them.
         client_id: identifies one thread of work, and enables deadlock detection.
         metadata: text that is shown with the holder.
-        hold_at_least: seconds from the grant for which releasing the lock and closing the client wait.
+        hold_at_least: seconds from the grant for which the lock stays unavailable, even after a release.
         hold_at_most: seconds from the grant after which the lock is lost with HoldLimitReached, and released.
         """
         request = LockRequest(

@@ -21,6 +21,8 @@ class Claim(abc.ABC):
     # The bounds on the hold, in seconds from the grant.
     hold_at_least = 0.0
     hold_at_most = math.inf
+    # Whether the server enforces hold_at_least. It is known after the acquire.
+    server_keeps_minimum = False
 
     def __init__(self, names: list[str], ttl: float, label: str) -> None:
         if not 0 < check_seconds("ttl", ttl) < math.inf:

@@ -6,13 +6,14 @@ import math
 import os
 import secrets
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TypedDict
 
 from ._attempts import MAX_ATTEMPTS
 from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
+from ._engine import Alarm, Engine
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import Lifetime, clock
 from ._pacing import Lease
@@ -24,6 +25,8 @@ from ._waiting import Waiting
 MAX_WAIT = 365 * 24 * 3600.0
 # Seconds by which the server can time out before the client, through rounding and clock drift.
 EARLY_TIMEOUT = 0.05
+# Seconds after which a wait for another share of the caller's own lock is logged.
+NESTED_WARNING = 10.0
 
 Names = str | Sequence[str]
 
@@ -123,10 +126,15 @@ class LockRequest(Claim):
         return permits <= self._capacity and all(other._capacity == self._capacity for other in others)
 
     async def acquire(self, transport: Transport, session_id: str) -> Tokens:
-        response = await self._send(transport, self._body | {"session_id": session_id})
+        body, least = self._body | {"session_id": session_id}, math.ceil(self.hold_at_least * 1000)
+        response = await self._send(transport, body | {"hold_at_least_ms": least} if least else body)
+        if response.status == 400 and response.body.get("field") == "hold_at_least_ms":
+            response = await self._send(transport, body)
         if response.status != 200:
             raise self._refusal(response)._with_code(response.code)
-        tokens = [grant["fencing_token"] for grant in grants_of(response.body)]
+        grants = grants_of(response.body)
+        self.server_keeps_minimum = all(0 < least <= grant.get("hold_at_least_ms", 0) for grant in grants)
+        tokens = [grant["fencing_token"] for grant in grants]
         return dict(zip(self.names, tokens, strict=True))
 
     async def _send(self, transport: Transport, body: Json) -> Response:
@@ -137,6 +145,22 @@ class LockRequest(Claim):
                 return response
             if deadlock := self._self_deadlock():
                 raise deadlock
+        with self._warning_if_nested(transport.engine):
+            return await self._wait(transport, body)
+
+    @contextlib.contextmanager
+    def _warning_if_nested(self, engine: Engine) -> Iterator[None]:
+        """An earlier waiter may be waiting for the caller's own share. That ends only if it gives up."""
+        advice = "if an earlier waiter needs that share, this is a deadlock; pass a timeout"
+        text = f"this thread or task is waiting for {self.label}, of which it holds a share; {advice}"
+        alarm = Alarm(engine.loop, lambda: engine.warn(text))
+        alarm.set(engine.loop.time() + NESTED_WARNING if self._holds else math.inf)
+        try:
+            yield
+        finally:
+            alarm.set(math.inf)
+
+    async def _wait(self, transport: Transport, body: Json) -> Response:
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left + transport.pacing.patience):
@@ -161,7 +185,10 @@ class LockRequest(Claim):
         if response.status == 409:
             name = body.get("lock_key", self.names[0])
             holders = [holder.get("client_id", "") for holder in body.get("holders") or []]
-            return NotAcquired(f"lock {name!r} was not acquired in time; its holders are {holders}", holders)
+            reason = f"its holders are {holders}"
+            if body.get("minimum_hold") and not holders:
+                reason = "the minimum hold of its last holder has not ended"
+            return NotAcquired(f"lock {name!r} was not acquired in time; {reason}", holders)
         if response.gone:
             return LockLost(f"{self.label} is not held: {response.message}")
         return response.error()

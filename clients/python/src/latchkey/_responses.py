@@ -15,6 +15,7 @@ RENEW_SESSION = "/api/v1/sessions/renew"
 CLOSE_SESSION = "/api/v1/sessions/close"
 ACQUIRE = "/api/v1/locks/acquire"
 RENEW = "/api/v1/locks/renew"
+FORCE_RELEASE = "/api/v1/locks/force-release"
 VALIDATE = "/api/v1/locks/validate"
 LOGIN = "/v3/auth/authenticate"
 RANGE = "/v3/kv/range"
@@ -115,6 +116,8 @@ def _is_success(path: str, request: Json, body: Json) -> bool:
         return body.get("acquired") is True and _are_grants(request, grants_of(body))
     if path == RENEW:
         return body.get("renewed") is True and _is_positive(body.get("lease_time_ms"))
+    if path == FORCE_RELEASE:
+        return isinstance(body.get("released"), bool)
     if path == VALIDATE:
         return isinstance(body.get("valid"), bool) and "holders" in body
     if path in (RANGE, TXN):

@@ -16,7 +16,7 @@ from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavai
 from ._flag import Flag, Result
 from ._lifetime import SAFE_SHARE, Lifetime, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
-from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION, VALIDATE
+from ._responses import CLOSE_SESSION, FORCE_RELEASE, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
 
@@ -69,14 +69,14 @@ class Session:
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
         self.abandoned = False
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
-        self.keep_until = 0.0  # the end of `hold_at_least`, by clock()
+        self.keep_until = 0.0  # the end of `hold_at_least` by clock(), unless the server enforces it
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
         self._since = clock()  # the start of the wait, and then of the hold
         self._held = 0.0  # the seconds of the hold, once it has ended
         self._loss_code: str | None = None
         self._diagnosing = self._lease_gone = False
         self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
-        self._closing = False
+        self._closing = self._aborted = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._revoking = False
         self._was_cut = False
@@ -90,7 +90,7 @@ class Session:
         self.close(RELEASED)
 
     def close(self, reason: str) -> None:
-        """End the lifetime after `hold_at_least`, then revoke the lease. It is idempotent."""
+        """End the lifetime at `keep_until`, then revoke the lease. It is idempotent."""
         if clock() < self.keep_until:
             self.lifetime.end_at(self.keep_until, reason)
         else:
@@ -100,6 +100,7 @@ class Session:
 
     def abort(self, reason: str) -> None:
         """Close a session whose grant never reached the caller, so that `hold_at_least` does not apply."""
+        self._aborted = True
         self.lifetime.end(reason)
         self.close(reason)
 
@@ -165,7 +166,7 @@ class Session:
         if not self.tokens:
             return self._report_failure()
         self._held = clock() - self._since
-        if self.released and self.claim.hold_at_least and self.lifetime.reason in (None, TAKEN):
+        if self.released and self.keep_until and self.lifetime.reason in (None, TAKEN):
             self.refuted = True
         self._confirming = self.released and self.confirm_release and not self.refuted
         if not self._confirming:
@@ -209,7 +210,8 @@ class Session:
         waited, self._since = now - self._since, now
         self._give_up_at = now + self.claim.hold_at_most
         self.lifetime.end_at(self._give_up_at, HOLD_LIMIT)
-        self.keep_until = now + self.claim.hold_at_least
+        if self.claim.hold_at_least and not self.claim.server_keeps_minimum:
+            self.keep_until = now + self.claim.hold_at_least
         self.tokens = tokens
         self._transport.events.emit(lambda listener: listener.acquired(name, waited))
 
@@ -289,6 +291,8 @@ class Session:
             async with asyncio.timeout(timeout):
                 if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
+                if self._aborted and self.claim.server_keeps_minimum:
+                    await self._lift_minimum(timeout / 2)
                 await self._send_close(Rank.RELEASE)
         except (TimeoutError, Unavailable):
             self.revoked.fail(self._transport.unavailable(timeout))
@@ -299,6 +303,14 @@ class Session:
                 await self._keep_revoking()
         self._forget(self)
         self.revoked.succeed(None)
+
+    async def _lift_minimum(self, timeout: float) -> None:
+        """Let another host run the job, because no work has started under this grant."""
+        with contextlib.suppress(TimeoutError, Error):
+            async with asyncio.timeout(timeout):
+                for name, token in self.tokens.items():
+                    body = {"lock_key": name, "fencing_token": token, "reason": "the acquire was cancelled"}
+                    await self._transport.call(FORCE_RELEASE, body, Rank.RELEASE)
 
     async def _keep_revoking(self) -> None:
         """Spare the next holder the rest of a long TTL after an outage or a denial."""
