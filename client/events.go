@@ -27,7 +27,8 @@ const (
 	EventLost EventKind = "lost"
 	// EventRenewalFailed has the Err of a failed attempt, or of a renewal that is overdue. The session keeps trying.
 	EventRenewalFailed EventKind = "renewal_failed"
-	// EventFailover has the Endpoint that the client has left.
+	// EventFailover has the Endpoint that the client has left. NewEndpoint is the address of its new lock stream. That is
+	// empty if the client returns to all endpoints, as it does on etcd and after leaving a routed leader.
 	EventFailover EventKind = "failover"
 )
 
@@ -39,7 +40,8 @@ type Event struct {
 	Err      error
 	Endpoint string
 	// Dropped counts the events directly before this one that did not fit into the listener's queue.
-	Dropped int
+	Dropped     int
+	NewEndpoint string
 }
 
 var errRenewalOverdue = errors.New("a renewal has not succeeded within a tenth of the TTL")
@@ -77,18 +79,19 @@ func (c *Client) renewalFailed(attempt context.Context, err error) {
 func (c *Client) usingStream(s *callstream.Stream) {
 	if l := c.listener.Load(); l != nil && l.stream.Load() != s {
 		if previous := l.stream.Swap(s); previous != nil && previous != s {
-			c.leftStream(previous.Broken())
+			c.leftStream(previous.Broken(), s.Addr())
 		}
 	}
 }
 
 // leftStream reports a failover from the server of a stream, which may be nil.
-func (c *Client) leftStream(s grpc.ClientStream) {
-	if s == nil || c.listener.Load() == nil {
+func (c *Client) leftStream(s grpc.ClientStream, to string) {
+	l := c.listener.Load()
+	if s == nil || l == nil {
 		return
 	}
 	if server, ok := peer.FromContext(s.Context()); ok {
-		c.leftEndpoint(server.Addr.String())
+		l.emit(Event{Kind: EventFailover, Endpoint: server.Addr.String(), NewEndpoint: to})
 	}
 }
 

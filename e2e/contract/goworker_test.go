@@ -180,7 +180,10 @@ func (w *goWorker) listen(e client.Event) {
 	if w.options["listener"] == "block" {
 		select {}
 	}
-	words := []any{"event", e.Kind, e.Name + e.Endpoint, e.Duration.Milliseconds()}
+	words := []any{"event", e.Kind, e.Name + e.NewEndpoint}
+	if e.Name != "" {
+		words = append(words, e.Duration.Milliseconds())
+	}
 	for word, cause := range map[string]error{"expired": client.ErrExpired, "taken": client.ErrTaken, "hold_limit": client.ErrHoldLimit} {
 		if e.Kind == client.EventLost && errors.Is(e.Err, cause) {
 			words = append(words, word)
