@@ -1,0 +1,125 @@
+package k8slock
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/tools/leaderelection"
+	"k8s.io/client-go/tools/leaderelection/resourcelock"
+
+	"github.com/latchkey-db/latchkey/fence"
+	"github.com/latchkey-db/latchkey/internal/test/testbed"
+)
+
+func TestMain(m *testing.M) { os.Exit(testbed.Run(m)) }
+
+// term is a call of OnStartedLeading.
+type term struct {
+	host   *testbed.Host
+	lock   *Lock
+	token  fence.Token
+	ended  <-chan struct{}
+	resign context.CancelFunc
+}
+
+// campaign runs client-go's elector on a new host. All candidates have the same identity.
+func campaign(t *testing.T, c *testbed.Cluster, lease time.Duration, terms chan<- term) {
+	t.Helper()
+	h := c.Host()
+	l, done := New(h.Client, "controller", "pod"), make(chan struct{})
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(func() { cancel(); <-done })
+	go func() {
+		defer close(done)
+		leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
+			Lock: l, LeaseDuration: lease, RenewDeadline: lease * 2 / 3, RetryPeriod: lease / 20, ReleaseOnCancel: true,
+			Callbacks: leaderelection.LeaderCallbacks{
+				OnStartedLeading: func(ctx context.Context) { terms <- term{h, l, l.Token(), ctx.Done(), cancel} },
+				OnStoppedLeading: func() {},
+			},
+		})
+	}()
+}
+
+func TestElectionOnThreeHosts(t *testing.T) {
+	t.Parallel()
+	const lease = 12 * time.Second
+	c, terms := testbed.Start(t), make(chan term, 3)
+	for range 3 {
+		campaign(t, c, lease, terms)
+	}
+	leader := testbed.Receive(t, terms)
+	c.FreezeLeader()
+	select {
+	case <-leader.ended:
+		t.Fatal("a failover has ended the term")
+	case <-terms:
+		t.Fatal("there are two leaders")
+	case <-time.After(lease + time.Second):
+	}
+	for _, depose := range []func(){func() { leader.resign() }, func() { leader.host.Partition() }} {
+		if now := leader.lock.Token(); now == 0 || now != leader.token {
+			t.Fatalf("the token is %d, and was %d", now, leader.token)
+		}
+		depose()
+		next := testbed.Receive(t, terms)
+		select {
+		case <-leader.ended:
+		default:
+			t.Error("the terms overlap")
+		}
+		if stale := leader.lock.Token(); stale != 0 || next.token <= leader.token {
+			t.Fatalf("token %d follows %d, whose lock still has %d", next.token, leader.token, stale)
+		}
+		leader = next
+	}
+}
+
+// A paused leader can find the election free again after another term. Its token is stale then.
+func TestInterruptedTermEnds(t *testing.T) {
+	t.Parallel()
+	c, terms := testbed.Start(t), make(chan term, 1)
+	campaign(t, c, 3*time.Second, terms)
+	leader := testbed.Receive(t, terms)
+	_, err := leader.host.Etcd().Put(t.Context(), "controller", `{"writer":"rival"}`)
+	testbed.Check(t, err)
+	testbed.Receive(t, leader.ended)
+}
+
+func TestWrites(t *testing.T) {
+	t.Parallel()
+	h, ctx := testbed.Start(t).Host(), t.Context()
+	a, b := New(h.Client, "controller", "a"), New(h.Client, "controller", "b")
+	record := func(holder string) resourcelock.LeaderElectionRecord {
+		return resourcelock.LeaderElectionRecord{HolderIdentity: holder, LeaseDurationSeconds: 60}
+	}
+	wantHolder := func(l *Lock, want string) {
+		t.Helper()
+		if r, _, err := l.Get(ctx); err != nil || r.HolderIdentity != want {
+			t.Fatalf("got %+v, %v, want the holder %q", r, err, want)
+		}
+	}
+	testbed.Check(t, a.Create(ctx, record("a")))
+	if err := b.Create(ctx, record("b")); !apierrors.IsAlreadyExists(err) {
+		t.Fatalf("a second Create returned %v", err)
+	}
+	wantHolder(b, "a")
+	testbed.Check(t, b.Update(ctx, record("b")))
+	if err := a.Update(ctx, record("a")); !apierrors.IsConflict(err) {
+		t.Fatalf("a stale Update returned %v", err)
+	}
+	// client-go releases like this, by what it knew before the Get.
+	wantHolder(a, "b")
+	testbed.Check(t, a.Update(ctx, record("")))
+	wantHolder(b, "b")
+
+	_, err := h.Etcd().Put(ctx, "controller", `{"port":80}`)
+	testbed.Check(t, err)
+	if _, _, err := a.Get(ctx); err == nil || !strings.Contains(err.Error(), "other data") {
+		t.Errorf("a foreign value returned %v", err)
+	}
+}
