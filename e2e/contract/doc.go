@@ -19,9 +19,16 @@
 // client open until its input ends, so that a leaked renewal shows. "exit" leaves the block, closes the
 // client and ends the process.
 //
-// The options apply to mode "lock":
+// Mode "elect" is like "lead" with a background election. The command "ask" prints "token TOKEN", which is 0 on a standby,
+// and "step_down" steps down.
+//
+// Mode "schedule" try-locks NAME at each multiple of period_ms, on a clock that is skew_ms ahead, with hold_at_least_ms.
+// If the grant is at most late_ms late, it prints "ran TICK TOKEN".
+//
+// These options apply to mode "lock", and credentials and listener also to the elections:
 //
 //	wait_ms=N           print "timeout" if the lock is not acquired in time
+//	also=NAME2          acquire both names in one call
 //	attempts=N          acquire again after a timeout, N times in all
 //	credentials=PATH    log in through a callback that reads USER:PASSWORD from the file
 //	hold_at_most_ms=N   print "lost hold_limit" if this bound ends the hold
@@ -31,7 +38,7 @@
 //	listener=block      block in the listener forever
 //
 // A listener prints "event renewal_failed", "event failover ENDPOINT", or "event KIND NAME MILLISECONDS" for the
-// kinds acquired, acquire_failed, released and lost.
+// kinds acquired, acquire_failed, released and lost. A loss ends with its cause: expired, taken or hold_limit.
 //
 // # Counting work
 //

@@ -5,6 +5,8 @@ package contract
 import (
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -18,12 +20,16 @@ func listenerScenarios() []scenario {
 		{"listener_throws_close", func(e *env) { listenerHolds(e, "throw", "close") }},
 		{"listener_timeout", listenerTimeout},
 		{"listener_faults", listenerFaults},
+		{"listener_expiry", listenerExpiry},
+		{"listener_several", listenerSeveral},
+		{"listener_lead", listenerLead},
+		{"listener_failover", listenerFailover},
 		{"listener_blocks", listenerBlocks},
 	}
 }
 
-// wantReport checks the listener's next event about the lock, and a lower bound of its duration.
-func (w *worker) wantReport(kind string, least time.Duration) {
+// wantReport checks the listener's next event about the lock, a lower bound of its duration, and the cause of a loss.
+func (w *worker) wantReport(kind string, least time.Duration, cause ...string) {
 	w.e.Helper()
 	const rounding = 50 * time.Millisecond
 	select {
@@ -33,6 +39,9 @@ func (w *worker) wantReport(kind string, least time.Duration) {
 		_, err := fmt.Sscan(line, &got, &name, &ms)
 		if took := time.Duration(ms) * time.Millisecond; err != nil || got != kind || name != w.e.name || took < least-rounding || took > longTTL {
 			w.e.Fatalf("the listener got %q, want %s after at least %v", line, kind, least)
+		}
+		if !slices.Equal(strings.Fields(line)[3:], cause) {
+			w.e.Fatalf("the listener got %q, want the cause %q", line, cause)
 		}
 	case <-time.After(patience):
 		w.e.Fatalf("the listener did not get %q", kind)
@@ -92,10 +101,13 @@ func listenerFaults(e *env) {
 		w.quiet(3 * time.Second)
 		e.links[i%3].SetCut(false)
 	}
+	if endpoint := fmt.Sprint(w.failedOver.Load()); !slices.Contains(e.endpoints, strings.TrimPrefix(endpoint, "http://")) {
+		e.Errorf("the listener got a failover to %q, want one of %q", endpoint, e.endpoints)
+	}
 	e.forceRelease(token)
 	w.expect("lost")
 	w.expect("done")
-	w.wantReport("lost", 3*time.Second)
+	w.wantReport("lost", 3*time.Second, "taken")
 	w.wantNoReport()
 }
 
@@ -108,4 +120,62 @@ func listenerBlocks(e *env) {
 	w.expect("lost")
 	w.expect("done")
 	e.awaitQueue(harness.Promptly)
+}
+
+func listenerExpiry(e *env) {
+	e.connect(3)
+	w, _ := e.holder(shortTTL, "listener=print")
+	w.wantReport("acquired", 0)
+	e.setBlackhole(true)
+	w.wantReport("lost", shortTTL/2, "expired")
+	w.wantNoReport()
+	if w.failedRenewals.Load() == 0 {
+		e.Error("the listener got no failed renewal")
+	}
+}
+
+// listenerSeveral expects one event per name.
+func listenerSeveral(e *env) {
+	e.connect(3)
+	names := []string{e.name, e.name + ".2"}
+	w, _ := e.holder(longTTL, "listener=print", "also="+names[1])
+	w.release()
+	for _, kind := range []string{"acquired", "released"} {
+		e.await("two events", patience, func() bool { return len(w.reports) >= 2 })
+		for i, line := range slices.Sorted(slices.Values([]string{<-w.reports, <-w.reports})) {
+			if !strings.HasPrefix(line, kind+" "+names[i]+" ") {
+				e.Errorf("the listener got %q, want %s for %s", line, kind, names[i])
+			}
+		}
+	}
+	w.wantNoReport()
+}
+
+func listenerLead(e *env) {
+	e.connect(3)
+	first := e.enqueue()
+	w := e.spawn("lead", "worker", longTTL, "listener=print")
+	w.send("start")
+	e.awaitEntry(2)
+	w.quiet(time.Second)
+	e.forceRelease(first)
+	w.wantReport("acquired", time.Second)
+	e.forceRelease(w.token("leading"))
+	w.wantReport("lost", 0, "taken")
+	w.wantReport("acquired", 0)
+	w.expect("leading", "stopped")
+	w.leave("release")
+	w.wantReport("released", 0)
+	w.wantNoReport()
+}
+
+// listenerFailover leaves one endpoint at a time. The event names the one that the client has moved to.
+func listenerFailover(e *env) {
+	e.connect(2)
+	e.links[1].SetCut(true)
+	w, _ := e.holder(2*shortTTL, "listener=print")
+	w.quiet(time.Second)
+	e.links[1].SetCut(false)
+	e.links[0].SetCut(true)
+	e.await("a failover to "+e.endpoints[1], patience, func() bool { return strings.HasSuffix(fmt.Sprint(w.failedOver.Load()), e.endpoints[1]) })
 }

@@ -61,14 +61,7 @@ func busyTimeout(e *env) {
 
 // passwordRotation changes the password before the workers' callbacks know the new one.
 func passwordRotation(e *env) {
-	e.cluster = startNodes(e.T, 1, "--bcrypt-cost", "4")
-	e.enableAuth("old")
-	e.connect(1)
-	file := filepath.Join(e.TempDir(), "credentials")
-	store := func(password string) {
-		check(e.T, os.WriteFile(file+".new", []byte("worker:"+password), 0o600))
-		check(e.T, os.Rename(file+".new", file))
-	}
+	file, store := e.startWithAuth()
 	store("wrong")
 	stranger := e.spawn("lock", "stranger", longTTL, "credentials="+file)
 	stranger.send("start")
@@ -99,4 +92,16 @@ func (e *env) enableAuth(password string) {
 	check(e.T, err)
 	e.Cleanup(func() { _ = root.Close() })
 	e.etcd = root
+}
+
+// startWithAuth starts a node with the password "old". It returns a credentials file and a function that writes it.
+func (e *env) startWithAuth() (file string, store func(password string)) {
+	e.cluster = startNodes(e.T, 1, "--bcrypt-cost", "4")
+	e.enableAuth("old")
+	e.connect(1)
+	file = filepath.Join(e.TempDir(), "credentials")
+	return file, func(password string) {
+		check(e.T, os.WriteFile(file+".new", []byte("worker:"+password), 0o600))
+		check(e.T, os.Rename(file+".new", file))
+	}
 }

@@ -28,11 +28,14 @@ type worker struct {
 	e      *env
 	id     string
 	kill   func() error
+	signal func(os.Signal) error
 	stdin  io.Writer
 	events chan event
 	// reports are the listener's events about the lock. Its other events are only counted.
 	reports                   chan string
 	failedRenewals, failovers atomic.Int64
+	// failedOver is the endpoint of the last failover event.
+	failedOver atomic.Value
 }
 
 type event struct {
@@ -57,7 +60,7 @@ func (e *env) spawn(mode, id string, ttl time.Duration, options ...string) *work
 	stdout, err := cmd.StdoutPipe()
 	check(e.T, err)
 	check(e.T, cmd.Start())
-	w := &worker{e: e, id: id, kill: cmd.Process.Kill, stdin: stdin, events: make(chan event, 1000), reports: make(chan string, 1000)}
+	w := &worker{e: e, id: id, kill: cmd.Process.Kill, signal: cmd.Process.Signal, stdin: stdin, events: make(chan event, 1000), reports: make(chan string, 1000)}
 	go func() {
 		defer close(w.events)
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
@@ -84,6 +87,7 @@ func (w *worker) record(line string) {
 	case strings.HasPrefix(text, "renewal_failed"):
 		w.failedRenewals.Add(1)
 	case strings.HasPrefix(text, "failover "):
+		w.failedOver.Store(strings.TrimPrefix(text, "failover "))
 		w.failovers.Add(1)
 	default:
 		w.reports <- text
