@@ -140,9 +140,17 @@ func listenerSeveral(e *env) {
 	names := []string{e.name, e.name + ".2"}
 	w, _ := e.holder(longTTL, "listener=print", "also="+names[1])
 	w.release()
+	if e.lang.reportsFirstName {
+		names = names[:1]
+	}
 	for _, kind := range []string{"acquired", "released"} {
-		e.await("two events", patience, func() bool { return len(w.reports) >= 2 })
-		for i, line := range slices.Sorted(slices.Values([]string{<-w.reports, <-w.reports})) {
+		e.await("an event per name", patience, func() bool { return len(w.reports) >= len(names) })
+		lines := make([]string, len(names))
+		for i := range lines {
+			lines[i] = <-w.reports
+		}
+		slices.Sort(lines)
+		for i, line := range lines {
 			if !strings.HasPrefix(line, kind+" "+names[i]+" ") {
 				e.Errorf("the listener got %q, want %s for %s", line, kind, names[i])
 			}

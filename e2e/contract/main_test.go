@@ -34,6 +34,8 @@ type language struct {
 	command func(*testing.T) []string
 	// cycleCalls is the number of calls that acquire and release a free lock.
 	cycleCalls int
+	// reportsFirstName is set if the listener gets only the first name of several locks, as released programs may expect.
+	reportsFirstName bool
 	// extra are scenarios for this client alone.
 	extra []scenario
 }
@@ -43,7 +45,7 @@ var languages = []language{
 		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
 		extra: []scenario{{"many_waiters", manyGoWaiters}},
 	},
-	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3},
+	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true},
 	{name: "java", command: javaCommand, cycleCalls: 3},
 }
 
