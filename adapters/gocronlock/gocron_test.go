@@ -131,3 +131,5 @@ func TestElectorRunsJobsOnTheLeader(t *testing.T) {
 		leader = next
 	}
 }
+
+func TestRecipeIsTheExample(t *testing.T) { testbed.CheckRecipe(t, "gocronlock") }

@@ -27,7 +27,7 @@ var (
 	resource = schema.GroupResource{Resource: "latchkey"}
 
 	errChanged = errors.New("the record has changed")
-	errDeposed = errors.New("k8slock: the leader's record was replaced or deleted")
+	errDeposed = errors.New("the leader's record was replaced or deleted")
 )
 
 // stored is the value of the election's key.

@@ -123,3 +123,5 @@ func TestWrites(t *testing.T) {
 		t.Errorf("a foreign value returned %v", err)
 	}
 }
+
+func TestRecipeIsTheExample(t *testing.T) { testbed.CheckRecipe(t, "k8slock") }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,6 +45,20 @@ func Receive[T any](t *testing.T, values <-chan T) (value T) {
 		t.Fatalf("no %T within %v", value, harness.LongWait)
 	}
 	return value
+}
+
+// CheckRecipe fails the test unless an adapter's example, which the compiler checks, has its code from docs/recipes.md.
+func CheckRecipe(t *testing.T, adapter string) {
+	t.Helper()
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		Check(t, err)
+		return strings.ReplaceAll(string(text), "\t", "")
+	}
+	_, rest, found := strings.Cut(read("docs/recipes.md"), "```go "+adapter+"\n")
+	if recipe, _, _ := strings.Cut(rest, "```"); !found || !strings.Contains(read("adapters/"+adapter+"/example_test.go"), recipe) {
+		t.Errorf("the example differs from the recipe:\n%s", recipe)
+	}
 }
 
 // Start starts a cluster.

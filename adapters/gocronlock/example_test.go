@@ -1,0 +1,31 @@
+package gocronlock_test
+
+import (
+	"log"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/latchkey-db/latchkey/adapters/gocronlock"
+	"github.com/latchkey-db/latchkey/client"
+)
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func Example() {
+	c, err := client.Dial(client.Config{Endpoints: []string{"localhost:2379"}})
+	check(err)
+	const crontab = "*/10 * * * *"
+	locker, err := gocronlock.NewLocker(c, gocronlock.Config{HoldAtLeast: 5 * time.Minute, Crontab: crontab})
+	check(err)
+	s, err := gocron.NewScheduler()
+	check(err)
+	report := gocron.NewTask(func() { log.Println("report with token", locker.Grant("report").Token()) })
+	_, err = s.NewJob(gocron.CronJob(crontab, false), report, gocron.WithName("report"), gocron.WithDistributedJobLocker(locker))
+	check(err)
+	s.Start()
+}
