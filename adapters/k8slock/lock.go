@@ -49,6 +49,8 @@ type Lock struct {
 	mod            int64
 	owned, leading bool
 	timeout        time.Duration
+	// rival is the last record that was seen, if it is another leader's.
+	rival *stored
 
 	mu sync.Mutex
 	// token is the revision of the term's first acknowledged write, or 0. No rival takes over before validUntil.
@@ -107,6 +109,9 @@ func (l *Lock) see(mod int64, s *stored) {
 	if l.mod, l.owned = mod, s.Writer == l.writer && s.HolderIdentity == l.identity; !l.owned {
 		l.endTerm()
 	}
+	if l.rival = nil; !l.owned && s.HolderIdentity != "" {
+		l.rival = s
+	}
 }
 
 // Get returns the record, and bytes that change with each write.
@@ -117,6 +122,11 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 	}
 	var s stored
 	kvs := resp.Responses[0].GetResponseRange().GetKvs()
+	if len(kvs) == 0 && l.rival != nil {
+		// The rival may not know of the deletion. client-go takes this for a last renewal, and waits for its expiry.
+		l.mod = 0
+		return &l.rival.LeaderElectionRecord, []byte(l.rival.Write), nil
+	}
 	if len(kvs) == 0 {
 		l.see(0, &s)
 		return nil, nil, apierrors.NewNotFound(resource, l.key)
