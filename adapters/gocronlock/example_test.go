@@ -1,7 +1,7 @@
 package gocronlock_test
 
 import (
-	"log"
+	"fmt"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
@@ -24,7 +24,7 @@ func Example() {
 	check(err)
 	s, err := gocron.NewScheduler()
 	check(err)
-	report := gocron.NewTask(func() { log.Println("report with token", locker.Grant("report").Token()) })
+	report := gocron.NewTask(func() { fmt.Println("report with token", locker.Grant("report").Token()) })
 	_, err = s.NewJob(gocron.CronJob(crontab, false), report, gocron.WithName("report"), gocron.WithDistributedJobLocker(locker))
 	check(err)
 	s.Start()

@@ -3,7 +3,6 @@ package gocronlock
 import (
 	"errors"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testbed"
 )
 
-func TestMain(m *testing.M) { os.Exit(testbed.Run(m)) }
+func TestMain(m *testing.M) { testbed.Run(m) }
 
 type skewedClock struct {
 	clockwork.Clock

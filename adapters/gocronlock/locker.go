@@ -22,7 +22,7 @@ type Config struct {
 	// Prefix and the job's name form the lock's name. The default is "gocron/".
 	Prefix string
 	// HoldAtLeast is the shortest time between two starts of a job. It must be at least MaxDelay plus the hosts' clock
-	// difference, and less than the job's interval minus that difference.
+	// difference. If it exceeds the job's interval minus those two, a late run can cost the next tick.
 	HoldAtLeast time.Duration
 	// MaxDelay is how late a run may start. The default is half of HoldAtLeast.
 	MaxDelay time.Duration

@@ -2,7 +2,7 @@ package k8slock_test
 
 import (
 	"context"
-	"log"
+	"fmt"
 	"os"
 	"time"
 
@@ -22,8 +22,8 @@ func Example() {
 	leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
 		Lock: lock, LeaseDuration: 15 * time.Second, RenewDeadline: 10 * time.Second, RetryPeriod: 2 * time.Second,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(context.Context) { log.Println("leading with token", lock.Token()) },
-			OnStoppedLeading: func() { log.Println("no longer leading") },
+			OnStartedLeading: func(context.Context) { fmt.Println("leading with token", lock.Token()) },
+			OnStoppedLeading: func() { fmt.Println("no longer leading") },
 		},
 	})
 }

@@ -2,7 +2,6 @@ package k8slock
 
 import (
 	"context"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testbed"
 )
 
-func TestMain(m *testing.M) { os.Exit(testbed.Run(m)) }
+func TestMain(m *testing.M) { testbed.Run(m) }
 
 // term is a call of OnStartedLeading.
 type term struct {
@@ -117,7 +116,12 @@ func TestWrites(t *testing.T) {
 	testbed.Check(t, a.Update(ctx, record("")))
 	wantHolder(b, "b")
 
-	_, err := h.Etcd().Put(ctx, "controller", `{"port":80}`)
+	_, err := h.Etcd().Delete(ctx, "controller")
+	testbed.Check(t, err)
+	wantHolder(a, "b")
+	testbed.Check(t, a.Update(ctx, record("a")))
+
+	_, err = h.Etcd().Put(ctx, "controller", `{"port":80}`)
 	testbed.Check(t, err)
 	if _, _, err := a.Get(ctx); err == nil || !strings.Contains(err.Error(), "other data") {
 		t.Errorf("a foreign value returned %v", err)

@@ -2,7 +2,6 @@ package testbed
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -14,12 +13,9 @@ import (
 )
 
 // Run runs an adapter's tests from the root module, which can build the server.
-func Run(m *testing.M) int {
-	if err := os.Chdir("../.."); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	return harness.Run(m)
+func Run(m *testing.M) {
+	_ = os.Chdir("../..") // after a failure, the build fails
+	harness.Run(m)        // the test binary exits with the result of m.Run
 }
 
 // Cluster is three nodes, which end with the test.
