@@ -55,18 +55,19 @@ type refusingKV struct {
 	clientv3.KV
 
 	refuses atomic.Bool
+	refusal error
 }
 
 func (kv *refusingKV) Get(context.Context, string, ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	if kv.refuses.Load() {
-		return nil, rpctypes.ErrPermissionDenied
+		return nil, kv.refusal
 	}
 	return &clientv3.GetResponse{Kvs: []*mvccpb.KeyValue{{CreateRevision: 7}}}, nil
 }
 
 func TestHolderGivesUpAfterATTLOfRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, kv := newFake(t), new(refusingKV)
+		f, kv := newFake(t), &refusingKV{refusal: rpctypes.ErrPermissionDenied}
 		f.c.etcd.KV, f.c.etcd.Watcher = kv, silentWatcher{f.c.etcd.Watcher}
 		f.c.literal.Store(new(true))
 		g := f.hold(t, "a")
@@ -79,4 +80,18 @@ func TestHolderGivesUpAfterATTLOfRefusals(t *testing.T) {
 		wantError(t, g.Lost(), ErrExpired)
 		check(t, f.Context().Err())
 	})
+}
+
+func TestHolderOutlastsFailedLogins(t *testing.T) {
+	for _, refusal := range []error{rpctypes.ErrAuthFailed, rpctypes.ErrInvalidAuthToken} {
+		synctest.Test(t, func(t *testing.T) {
+			f, kv := newFake(t), &refusingKV{refusal: refusal}
+			f.c.etcd.KV, f.c.etcd.Watcher = kv, silentWatcher{f.c.etcd.Watcher}
+			f.c.literal.Store(new(true))
+			g := f.hold(t, "a")
+			kv.refuses.Store(true)
+			time.Sleep(2 * fakeTTL)
+			check(t, g.Lost())
+		})
+	}
 }
