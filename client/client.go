@@ -51,6 +51,8 @@ type Client struct {
 	mu sync.Mutex
 	// sessions are the sessions that have not ended or are being revoked. None is added after open has ended. Protected by mu.
 	sessions map[*Session]struct{}
+	// closers counts the calls of Close in flight. Protected by mu.
+	closers int
 }
 
 // New returns a client that uses the connection, credentials and namespace of etcd. The caller remains
@@ -66,12 +68,14 @@ func New(etcd *clientv3.Client) *Client {
 }
 
 // Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
-// Close also closes the connections of Dial and NewRouting, but not an etcd client that was passed in.
+// Close also closes the connections of Dial and NewRouting, but not an etcd client that was passed in. If ctx ends
+// first, those of Dial stay open until the sessions have closed in the background.
 func (c *Client) Close(ctx context.Context) error {
+	c.mu.Lock()
+	c.closers++
+	c.mu.Unlock()
+	defer c.finish(func() { c.closers-- })
 	c.markClosed(ErrClosed)
-	if c.closeEtcd {
-		defer func() { _ = c.etcd.Close() }() // fails only if it is closed
-	}
 	if l := c.listener.Load(); l != nil {
 		defer l.flush()
 	}
@@ -126,10 +130,17 @@ func (c *Client) adopt(s *Session) bool {
 	return true
 }
 
-func (c *Client) forget(s *Session) {
+func (c *Client) forget(s *Session) { c.finish(func() { delete(c.sessions, s) }) }
+
+// finish calls remove with mu held. If that removes the last user of a closed client, it closes the connections of Dial.
+func (c *Client) finish(remove func()) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.sessions, s)
+	remove()
+	unused := c.closeEtcd && c.open.Err() != nil && c.closers == 0 && len(c.sessions) == 0
+	c.mu.Unlock()
+	if unused {
+		_ = c.etcd.Close() // fails only if it is closed
+	}
 }
 
 // within returns a context that also ends when the client or etcd is closed.

@@ -1,0 +1,87 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		f.c.closeEtcd = true
+		g, err := f.Acquire(t.Context(), "a", HoldAtLeast(3*fakeTTL))
+		check(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		wantError(t, f.c.Close(ctx), context.Canceled)
+		time.Sleep(3*fakeTTL - time.Second)
+		check(t, g.Lost())
+		time.Sleep(2 * time.Second)
+		wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
+	})
+}
+
+// startTLS starts a node with httptest's certificate, and returns its address and a configuration that trusts it.
+func startTLS(t *testing.T) (string, *tls.Config) {
+	t.Helper()
+	source := httptest.NewTLSServer(nil)
+	defer source.Close()
+	key, err := x509.MarshalPKCS8PrivateKey(source.TLS.Certificates[0].PrivateKey)
+	check(t, err)
+	write := func(kind string, der []byte) string {
+		path := filepath.Join(t.TempDir(), "pem")
+		check(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
+		return path
+	}
+	addr := harness.FreeAddr(t)
+	p := &harness.Process{T: t, Dir: t.TempDir(), Addr: addr, Args: []string{
+		"--listen-client-urls", "https://" + addr, "--advertise-client-urls", "https://" + addr, "--bcrypt-cost", "4",
+		"--cert-file", write("CERTIFICATE", source.Certificate().Raw), "--key-file", write("PRIVATE KEY", key),
+	}}
+	p.Launch()
+	t.Cleanup(p.Kill)
+	roots := x509.NewCertPool()
+	roots.AddCert(source.Certificate())
+	return addr, &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
+}
+
+func TestDialWithTLSAndCredentials(t *testing.T) {
+	t.Parallel()
+	addr, trust := startTLS(t)
+	ctx := minuteContext(t)
+	connect := func(endpoint, password string) *Client {
+		c, err := Dial(Config{Endpoints: []string{endpoint}, TLS: trust, TTL: longTTL, Credentials: func(context.Context) (string, string, error) {
+			return "root", password, nil
+		}})
+		check(t, err)
+		t.Cleanup(func() { _ = c.Close(ctx) })
+		return c
+	}
+	must := func(_ any, err error) { t.Helper(); check(t, err) }
+	admin := connect(addr, "secret")
+	must(admin.Holders(ctx, "a")) // waits for the node
+	must(admin.Etcd().RoleAdd(ctx, "root"))
+	must(admin.Etcd().UserAdd(ctx, "root", "secret"))
+	must(admin.Etcd().UserGrantRole(ctx, "root", "root"))
+	must(admin.Etcd().AuthEnable(ctx))
+
+	for _, endpoint := range []string{addr, "https://" + addr} {
+		c := connect(endpoint, "secret")
+		must(c.TryAcquire(ctx, "a"))
+		check(t, c.Close(ctx))
+	}
+	_, err := connect(addr, "wrong").Acquire(ctx, "a")
+	wantError(t, err, rpctypes.ErrAuthFailed)
+}
