@@ -17,8 +17,8 @@ import (
 // locks survive a password change. The callback replaces Username, Password and Token. It must be safe for concurrent
 // use and return when its context ends, which happens after ten seconds.
 //
-// If the callback fails or is slow, the last credentials that worked stand in. If the password is wrong, Open fails, but
-// existing sessions, Lead and Observe retry.
+// If the callback fails or is slow, the last credentials that worked stand in until it has a result. If the password is
+// wrong, Open fails, but existing sessions, Lead and Observe retry.
 func WithCredentials(config clientv3.Config, credentials func(context.Context) (user, password string, err error)) clientv3.Config {
 	l := login.New(credentials)
 	config.Username, config.Password, config.Token = "", "", ""

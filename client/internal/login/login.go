@@ -134,19 +134,22 @@ func (l *Login) attempt(ctx context.Context, conn *grpc.ClientConn, old *string,
 	token, err := l.authenticate(ctx, conn, twice)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case l.token.Load() != old:
-		return
-	case err == nil:
+	if old == nil {
+		err = Permanent(err) // these credentials have never worked
+	}
+	if l.token.Load() == old {
+		l.publishLocked(token, err)
+	}
+}
+
+func (l *Login) publishLocked(token string, err error) {
+	if err == nil {
 		l.token.Store(&token)
 		l.pause = 0
 		l.succeeded()
 		l.needed, l.succeeded = context.WithCancel(context.Background())
-	default:
+	} else {
 		l.pause = timing.Backoff(l.pause, minPause, maxPause)
-	}
-	if old == nil {
-		err = Permanent(err) // these credentials have never worked
 	}
 	l.next.err, l.unanswered = err, 0
 	close(l.next.done)
@@ -163,6 +166,7 @@ func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice b
 		defer cancel()
 		if _, err = fresh(brief); err != nil {
 			if token, err = logIn(ctx, conn, good, twice); !Failed(err) {
+				go l.catchUp(context.WithoutCancel(ctx), conn, good, fresh)
 				return token, err
 			}
 		}
@@ -177,11 +181,31 @@ func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice b
 	return token, err
 }
 
-// fetch starts the callback, which may ignore ctx, and returns a function that waits for its result.
+// catchUp logs in with the result of a slow callback, unless newer credentials have replaced the stand-in.
+func (l *Login) catchUp(
+	ctx context.Context, conn *grpc.ClientConn, standIn *pb.AuthenticateRequest, fresh func(context.Context) (*pb.AuthenticateRequest, error),
+) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	req, err := fresh(ctx)
+	if err != nil || l.good.Load() != standIn || req.Name == standIn.Name && req.Password == standIn.Password {
+		return
+	}
+	token, err := logIn(ctx, conn, req, true)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err == nil && l.good.CompareAndSwap(standIn, req) {
+		l.publishLocked(token, nil)
+	}
+}
+
+// fetch starts the callback, which outlasts ctx, and returns a function that waits for its result.
 func (l *Login) fetch(ctx context.Context) func(context.Context) (*pb.AuthenticateRequest, error) {
 	req, result := new(pb.AuthenticateRequest), &outcome{done: make(chan struct{})}
 	go func() {
 		defer close(result.done)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+		defer cancel()
 		req.Name, req.Password, result.err = l.credentials(ctx)
 	}()
 	return func(waiting context.Context) (*pb.AuthenticateRequest, error) {

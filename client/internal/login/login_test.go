@@ -31,6 +31,8 @@ type rig struct {
 	trouble atomic.Pointer[func() error]
 	// expired has the server reject the next token.
 	expired atomic.Bool
+	// user is that of the last successful login.
+	user atomic.Pointer[string]
 	// frozen, if set, reports whether a login gets no response.
 	frozen func() bool
 }
@@ -85,6 +87,7 @@ func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.Client
 	if granted.Token = *r.password.Load(); login.GetPassword() != granted.Token {
 		return rpctypes.ErrGRPCAuthFailed
 	}
+	r.user.Store(&login.Name)
 	return nil
 }
 
@@ -205,4 +208,29 @@ func TestLockStreamKeepsItsToken(t *testing.T) {
 			t.Errorf("%d logins", n)
 		}
 	})
+}
+
+func TestSlowCallbackSwitchesUsers(t *testing.T) {
+	for password, want := range map[string]string{"old": "green", "wrong": "blue"} {
+		synctest.Test(t, func(t *testing.T) {
+			var called atomic.Bool
+			r, l := newRig(t), New(func(ctx context.Context) (string, string, error) {
+				if !called.Swap(true) {
+					return "blue", "old", nil
+				}
+				time.Sleep(timeout / 2)
+				return "green", password, ctx.Err()
+			})
+			wantError(t, l.replace(t.Context(), r.ClientConn, nil), nil)
+			wantError(t, l.replace(t.Context(), r.ClientConn, l.token.Load()), nil)
+			standIn := l.token.Load()
+			time.Sleep(timeout)
+			if replaced := l.token.Load() != standIn; replaced != (want == "green") {
+				t.Errorf("with password %q, the token was replaced: %v", password, replaced)
+			}
+			if wantError(t, l.replace(t.Context(), r.ClientConn, l.token.Load()), nil); *r.user.Load() != want {
+				t.Errorf("%s stands in, want %s", *r.user.Load(), want)
+			}
+		})
+	}
 }
