@@ -145,6 +145,7 @@ func (s *Session) askService(sc *scope, l line, wait bool, o *options) (place, m
 	}
 	if o.hold.least > 0 {
 		r.HoldAtLeastMs, r.DeferMinimum = (o.hold.least-1).Milliseconds()+1, o.deferMinimum
+		l.wantedMinimum.Store(true)
 	}
 	return l.ask(sc, r)
 }

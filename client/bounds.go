@@ -34,18 +34,23 @@ type bounds struct {
 }
 
 // bound starts the bounds of grants that the caller has not seen yet. At the limit it cancels their common context
-// before any release. It refuses a minimum that a concurrent Close would not wait for.
+// before any release. It refuses a minimum that a concurrent Close would lift, or not wait for.
 func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) error {
-	if keptByServer(grants) {
-		h.least = 0
-	}
 	if h == (holdTimes{}) {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing && h.least > 0 {
+	if (s.closing || s.closed) && h.least > 0 {
 		return ErrClosed
+	}
+	if h.least > 0 {
+		s.deliverLocked(grants)
+	}
+	if keptByServer(grants) {
+		if h.least = 0; h.most == 0 {
+			return nil
+		}
 	}
 	now := time.Now()
 	for _, g := range grants {

@@ -147,8 +147,8 @@ func (g *Grant) release(ctx context.Context, cause error) error {
 	if g.s.single {
 		return g.s.closeNow(ctx)
 	}
-	if g.minimum.deferred != nil {
-		return g.removeDeferred(ctx)
+	if g.minimum.deferred != nil || g.minimum.started && g.undelivered(g.token) {
+		return g.removeUndelivered(ctx)
 	}
 	err := g.s.c.removeBy(ctx, g.key, g.token, g.s.cleanupDeadline())
 	g.free(err != nil)

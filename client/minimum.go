@@ -8,11 +8,13 @@ import (
 	"strings"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // minimum is the server's part in a grant's HoldAtLeast. See docs/design/minimum-hold.md.
@@ -67,8 +69,46 @@ func (g *Grant) startMinimum(ctx context.Context) error {
 	return nil
 }
 
-// removeDeferred deletes the entry and hold key of a group's lock after the acquire has failed.
-func (g *Grant) removeDeferred(ctx context.Context) error {
+// deliverLocked records that the caller receives the grants, so that nothing lifts their minimums.
+func (s *Session) deliverLocked(grants []*Grant) {
+	for _, g := range grants {
+		s.delivered = max(s.delivered, g.token)
+		g.delivered.Store(max(g.delivered.Load(), g.token))
+	}
+}
+
+// undelivered reports whether it is certain that no caller relies on a token's minimum. The result is final once the
+// token's acquire has failed, or the session is closing.
+func (sl *slot) undelivered(token int64) bool { return token > sl.delivered.Load() }
+
+// unsettledLocked returns the slots that may have the hold key of an undelivered token.
+func (s *Session) unsettledLocked() (slots []*slot) {
+	for _, sl := range s.slots {
+		if sl.wantedMinimum.Load() && (sl.grant == nil || sl.undelivered(sl.grant.token)) {
+			slots = append(slots, sl)
+		}
+	}
+	return slots
+}
+
+// liftMinimums deletes the hold keys of undelivered tokens after the session's revocation, when no more can start.
+func (sl *slot) liftMinimums(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, closeGrace)
+	defer cancel()
+	resp, err := sl.s.c.read(ctx, sl.key+"-hold-", clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	for _, kv := range resp.Kvs {
+		if queue.IsEntry(sl.name+"/", kv) && queue.EntryOf(kv).Guards && sl.undelivered(kv.CreateRevision) {
+			err = errors.Join(err, sl.s.c.removeBy(ctx, string(kv.Key), kv.CreateRevision, time.Time{}))
+		}
+	}
+	return err
+}
+
+// removeUndelivered deletes the grant's entry and hold key after the acquire has failed.
+func (g *Grant) removeUndelivered(ctx context.Context) error {
 	defer g.free(true) // startMinimum may have created another entry
 	ctx, cancel := context.WithDeadline(ctx, g.s.cleanupDeadline())
 	defer cancel()
@@ -76,7 +116,7 @@ func (g *Grant) removeDeferred(ctx context.Context) error {
 	if kv.GetCreateRevision() != g.token {
 		return err
 	}
-	return g.s.c.removeEntry(ctx, kv)
+	return g.removeEntry(ctx, kv)
 }
 
 // ReleaseDelay returns how long Release would wait for HoldAtLeast. It is 0 if the server keeps the minimum.
@@ -130,5 +170,5 @@ func (sl *slot) evict(ctx context.Context, g *Grant) error {
 	if kv == nil {
 		return err
 	}
-	return sl.s.c.removeEntry(ctx, kv)
+	return sl.removeEntry(ctx, kv)
 }

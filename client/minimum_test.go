@@ -114,10 +114,71 @@ func TestMinimumUnderFaults(t *testing.T) {
 		t.Error("nobody kept the minimum")
 	}
 
-	_, err = s.AcquireAll(ctx, []string{"b", "taken"}, HoldAtLeast(time.Millisecond))
+	_, err = s.AcquireAll(ctx, []string{"b", "taken"}, HoldAtLeast(time.Hour))
 	wantError(t, err, ErrTaken)
 	awaitKeys(t, other, "taken", 0)
+	awaitKeys(t, other, "b", 0)
 
 	_, err = s.Acquire(ctx, "frozen", HoldAtLeast(time.Hour))
 	check(t, err)
+}
+
+func TestCancelledAcquireLiftsItsMinimum(t *testing.T) {
+	t.Parallel()
+	node := startKeeping(t)
+	for _, name := range []string{"session", "single", "closed"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithCancel(minuteContext(t))
+			defer cancel()
+			c := New(dial(t, onAcquire(func(call context.Context, _ *latchkeyv1.AcquireRequest, send func() error) error {
+				defer func() { cancel(); <-call.Done() }()
+				return send()
+			}), node).Client)
+			s := open(t, c, longTTL, "")
+			acquire, waiting := s.Acquire, ctx
+			switch name {
+			case "single":
+				acquire = c.Acquire
+			case "closed":
+				waiting = t.Context()
+				context.AfterFunc(ctx, func() { _ = s.Close(t.Context()) })
+			}
+			if _, err := acquire(waiting, name, HoldAtLeast(time.Hour)); err == nil {
+				t.Fatal("the acquire succeeded")
+			}
+			awaitKeys(t, c, name, 0)
+		})
+	}
+}
+
+func TestOnlyADeliveredMinimumStays(t *testing.T) {
+	t.Parallel()
+	node, ctx := startKeeping(t), minuteContext(t)
+	var delayed atomic.Bool
+	resume, duplicate := make(chan struct{}), make(chan error, 1)
+	c := New(dial(t, onAcquire(func(_ context.Context, _ *latchkeyv1.AcquireRequest, send func() error) (err error) {
+		if !delayed.Swap(true) {
+			<-resume
+			defer func() { duplicate <- err }()
+		}
+		return send()
+	}), node).Client)
+	s := open(t, c, longTTL, "")
+	g, err := s.TryAcquire(ctx, "s", Permits(1, 2), HoldAtLeast(time.Hour))
+	check(t, err)
+	g.lose(ErrExpired) // leaves the entry to the sweeper
+	awaitKeys(t, c, "s", 1)
+	close(resume)
+	check(t, <-duplicate)
+	awaitKeys(t, c, "s", 1)
+
+	// The hold key outlasts its slot, and Close finds it on behalf of a later waiter.
+	eventually(t, "no slot", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return len(s.slots) == 0 })
+	go func() { _, _ = s.Acquire(ctx, "s", Permits(2, 2), HoldAtLeast(time.Hour)) }()
+	awaitKeys(t, c, "s", 3)
+	check(t, s.Close(ctx))
+	if keys, _, err := c.entries(ctx, "s", true); len(keys) != 1 || keys[0].CreateRevision != g.token {
+		t.Errorf("the queue has %v: %v", keys, err)
+	}
 }

@@ -15,16 +15,18 @@ import (
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
-// removeEntry deletes a queue entry that has been read, together with its hold key if that is still reserved.
-func (c *Client) removeEntry(ctx context.Context, entry *mvccpb.KeyValue) error {
-	key := string(entry.Key)
-	if m := queue.EntryOf(entry).Minimum; m != nil && m.Lease == 0 && strings.HasPrefix(m.Key, key) {
+// removeEntry deletes a queue entry that has been read, together with its hold key if that is still reserved or
+// its token is undelivered.
+func (sl *slot) removeEntry(ctx context.Context, entry *mvccpb.KeyValue) error {
+	c, key, lift := sl.s.c, sl.key, sl.undelivered(entry.CreateRevision)
+	if m := queue.EntryOf(entry).Minimum; m != nil && (m.Lease == 0 || lift) && strings.HasPrefix(m.Key, key) {
+		conditions := []clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(key), "=", entry.CreateRevision)}
+		if !lift {
+			conditions = append(conditions, clientv3.Compare(clientv3.LeaseValue(m.Key), "=", entry.Lease))
+		}
 		kv := c.kv()
 		resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-			return kv.Txn(ctx).If(
-				clientv3.Compare(clientv3.CreateRevision(key), "=", entry.CreateRevision),
-				clientv3.Compare(clientv3.LeaseValue(m.Key), "=", entry.Lease),
-			).Then(clientv3.OpDelete(key), clientv3.OpDelete(m.Key)).Commit()
+			return kv.Txn(ctx).If(conditions...).Then(clientv3.OpDelete(key), clientv3.OpDelete(m.Key)).Commit()
 		})
 		if err != nil || resp.Succeeded {
 			return err

@@ -38,6 +38,8 @@ type Session struct {
 	closing bool
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
+	// delivered is the highest slot.delivered, with which new slots start. Protected by mu.
+	delivered int64
 	// doubts and unwatched are protected by mu.
 	doubts    doubts
 	unwatched unwatched
@@ -75,6 +77,7 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) closeNow(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
+	unsettled := s.unsettledLocked()
 	s.mu.Unlock()
 	s.life.end(ErrClosed)
 	s.running.Wait()
@@ -85,7 +88,7 @@ func (s *Session) closeNow(ctx context.Context) error {
 		defer cancel()
 	}
 	revoked := make(chan error, 1)
-	go func() { revoked <- s.revoke(detached) }() // ends by cleanupDeadline
+	go func() { revoked <- s.revoke(detached, unsettled) }() // ends by cleanupDeadline
 	select {
 	case err := <-revoked:
 		return err
@@ -94,7 +97,7 @@ func (s *Session) closeNow(ctx context.Context) error {
 	}
 }
 
-func (s *Session) revoke(ctx context.Context) error {
+func (s *Session) revoke(ctx context.Context, unsettled []*slot) error {
 	defer s.c.forget(s)
 	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
@@ -103,10 +106,11 @@ func (s *Session) revoke(ctx context.Context) error {
 		resp, err := leases.Revoke(ctx, s.id)
 		return resp, s.c.conns.retryForeign(err)
 	})
-	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return nil
+	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return err
 	}
-	return err
+	_ = each(unsettled, func(sl *slot) error { return sl.liftMinimums(ctx) }) // after an error, the minimum runs
+	return nil
 }
 
 // start runs fn beside, unless the session is closed. It ends with life.

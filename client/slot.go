@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -33,6 +34,10 @@ type slot struct {
 	owned     chan struct{}
 	// wake asks the sweeper for another pass. It is nil until a sweeper starts.
 	wake chan struct{}
+	// wantedMinimum is set once an owner has asked the server for a minimum.
+	wantedMinimum atomic.Bool
+	// delivered is at least every token of this lock that a caller has received with a minimum. See undelivered.
+	delivered atomic.Int64
 
 	// The session's mu protects the remaining fields.
 
@@ -84,6 +89,7 @@ func (s *Session) slotLocked(name string) *slot {
 		var hex [16]byte
 		key := name + "/" + string(strconv.AppendInt(hex[:0], int64(s.id), 16))
 		sl = &slot{s: s, name: name, key: key, owned: make(chan struct{}, 1)}
+		sl.delivered.Store(s.delivered)
 		s.slots[name] = sl
 	}
 	return sl
@@ -163,7 +169,7 @@ func (sl *slot) clear(sc *scope) (found bool, err error) {
 	if kv == nil {
 		return false, err
 	}
-	return true, sl.s.c.removeEntry(sc.context(), kv)
+	return true, sl.removeEntry(sc.context(), kv)
 }
 
 // sweep deletes orphans until no more can appear or the session ends.
@@ -203,7 +209,7 @@ func (sl *slot) sweepOnce() bool {
 	if kv == nil {
 		return err == nil
 	}
-	return len(sl.owned) == 0 && sl.s.c.removeEntry(sl.s.life, kv) == nil
+	return len(sl.owned) == 0 && sl.removeEntry(sl.s.life, kv) == nil
 }
 
 func (sl *slot) stopSweeping() bool {
