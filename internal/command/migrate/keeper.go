@@ -23,7 +23,7 @@ type renewal struct {
 	ttl  time.Duration
 }
 
-// keeper renews all leases of the old cluster. Unlike clientv3, it knows until when each is certain to live.
+// keeper renews the leases of the old cluster. Unlike clientv3, it knows until when each is certain to live.
 type keeper struct {
 	client *clientv3.Client
 

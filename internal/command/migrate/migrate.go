@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -128,7 +130,10 @@ func (m *migration) adoptLeases(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list leases: %w", err)
 	}
-	m.keeper.adopt(list.Leases)
+	// A renewal would restart a minimum hold. No snapshot has one, but an application can choose the same kind of ID.
+	m.keeper.adopt(slices.DeleteFunc(list.Leases, func(l clientv3.LeaseStatus) bool {
+		return m.ToEtcd && keys.IsCountdown(int64(l.ID)) && !m.attached[int64(l.ID)]
+	}))
 	m.keeper.renew(ctx)
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/latchkeytest"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
@@ -276,4 +277,24 @@ func TestSilentMemberIsNamed(t *testing.T) {
 	if err := f.run(t.Context(), f.Stop); err == nil || !strings.Contains(err.Error(), f.Endpoint+" does not respond") {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestMinimumHoldIsRefusedAndNotRenewed(t *testing.T) {
+	t.Parallel()
+	f, ctx, id := newFixture(t, latchkeytest.Start(t)), t.Context(), keys.CountdownNear(1)
+	f.must(pb.NewLeaseClient(f.Client.ActiveConnection()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600}))
+	lease, hold := clientv3.WithLease(clientv3.LeaseID(id)), queue.Entry{Guards: true}
+	f.must(f.Client.Put(ctx, "lock/1", string(hold.Value()), lease))
+	defer f.m.keeper.close()
+	if f.must(nil, f.m.adoptLeases(ctx)); len(f.m.keeper.leases) > 0 {
+		t.Errorf("renewals: %v", f.m.keeper.leases)
+	}
+	if err := f.run(ctx, f.Stop); err == nil || !strings.Contains(err.Error(), "minimum hold") || f.isFrozen() {
+		t.Errorf("got %v, or the cluster is frozen", err)
+	}
+
+	// An application can choose the same ID. A frozen cluster gets no trial snapshot that would show that.
+	f.must(f.Client.Put(ctx, "lock/1", "", lease))
+	f.must(f.m.alarm(ctx, f.Client.ActiveConnection(), pb.AlarmRequest_ACTIVATE))
+	f.must(nil, f.run(ctx, f.Stop))
 }

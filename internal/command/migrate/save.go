@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
@@ -30,9 +31,14 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	if err := m.adoptLeases(ctx); err != nil {
 		return err
 	}
-	return m.fetch(ctx, func(path string, keys int64) error {
-		if keys != m.saved.keys {
+	return m.fetch(ctx, func(path string, count int64) error {
+		if count != m.saved.keys {
 			return errChanged
+		}
+		if m.ToEtcd { // the conversion has updated attached
+			if err := m.adoptLeases(ctx); err != nil {
+				return err
+			}
 		}
 		timing.Sleep(ctx, time.Until(settled))
 		if err := m.verify(ctx); err != nil {
@@ -43,7 +49,7 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 }
 
 // fetch downloads, converts and validates a snapshot. Its file is deleted after use returns.
-func (m *migration) fetch(ctx context.Context, use func(path string, keys int64) error) error {
+func (m *migration) fetch(ctx context.Context, use func(path string, count int64) error) error {
 	dir, err := os.MkdirTemp(filepath.Dir(m.Path), filepath.Base(m.Path)+".part-")
 	if err != nil {
 		return err
@@ -110,6 +116,9 @@ func (m *migration) convert(path string, from io.ReaderAt, size int64) error {
 	_, err := backup.Read(io.NewSectionReader(from, 0, size), size, backup.Contents{Key: func(kv *mvccpb.KeyValue) error {
 		if kv.Lease == 0 {
 			return nil
+		}
+		if queue.EntryOf(kv).Guards && keys.IsCountdown(kv.Lease) {
+			return fmt.Errorf("key %q is a minimum hold of the lock API, which etcd lacks; wait for its end, or force-release the lock", kv.Key)
 		}
 		if bytes.HasPrefix(kv.Value, []byte(queue.Mark)) {
 			return fmt.Errorf("key %q belongs to the lock API, which etcd lacks; stop its clients and wait for their locks to end", kv.Key)
