@@ -218,7 +218,9 @@ func TestLockCommandHoldAtLeast(t *testing.T) {
 		_, err := latchkeyv1.NewLocksClient(s.Conn).Acquire(t.Context(), probe)
 		return err == nil
 	})
-	inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--", "sh", "-c", "exit 4")).wantExit(t, 4, "")
+	// A command that never started leaves the job to another host.
+	inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--", "no-such-command")).wantExit(t, 1, "not found")
+	inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "0", "--hold-at-least", "1h", "--", "sh", "-c", "exit 4")).wantExit(t, 4, "")
 	inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "0", "--", "true")).wantExit(t, 75, "not free")
 }
 

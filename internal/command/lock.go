@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
@@ -139,12 +140,24 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 		return 0, err
 	}
 	if code, err = f.use(ctx, session, grant, s); err != nil {
+		if f.holdAtLeast > 0 && errors.As(err, new(notStartedError)) {
+			f.liftMinimum(ctx, etcd, grant)
+		}
 		return code, err
 	}
 	if f.taken(ctx, etcd, session, grant) {
 		return exitFailed, fmt.Errorf("lost lock %q: %w", grant.Name(), client.ErrTaken)
 	}
 	return code, nil
+}
+
+// liftMinimum lets another host run a job that has not started here. After a failure, the minimum runs.
+func (f *lockFlags) liftMinimum(ctx context.Context, etcd *clientv3.Client, grant *client.Grant) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.commandTimeout)
+	defer cancel()
+	_, _ = latchkeyv1.NewLocksClient(etcd.ActiveConnection()).ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
+		LockKey: f.name, FencingToken: int64(grant.Token()), Reason: "the command did not start",
+	})
 }
 
 // taken reports whether the lock was force-released, which the grant's watch may not have seen yet. Without

@@ -53,7 +53,7 @@ func locksCommand(s Streams) *cobra.Command {
 	}
 	watch.Flags().Int64Var(&in.from, "from", 0, "start at this `revision` instead of the current state")
 	force := &cobra.Command{
-		Use: "force-release NAME TOKEN", Short: "Remove the holder, waiter or lock delay that has the fencing token",
+		Use: "force-release NAME TOKEN", Short: "Remove the holder, waiter, lock delay or minimum hold of a token",
 		Args: cobra.MatchAll(arguments(2, 2), in.parseToken), RunE: in.connected(s, in.forceRelease), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	force.Flags().StringVar(&in.reason, "reason", "", "reason to report to watchers")

@@ -27,6 +27,12 @@ var (
 	errHoldLimit  = errors.New("the time of --hold-at-most has passed")
 )
 
+// notStartedError marks a failure before the program has started.
+type notStartedError struct{ error }
+
+// Unwrap returns the failure.
+func (e notStartedError) Unwrap() error { return e.error }
+
 func watchdogCommand(s Streams) *cobra.Command {
 	return &cobra.Command{
 		Use: job.WatchdogCommand, Hidden: true, Args: arguments(0, 0),
@@ -39,13 +45,16 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 	// After an outage, let the lease be renewed first. Otherwise the program would be terminated at once.
 	for ctx.Err() == nil && session.Left() <= session.TTL()/2 {
 		if err := hold(ctx, grant, time.After(10*time.Millisecond)); err != nil {
-			return exitFailed, err
+			return exitFailed, notStartedError{err}
 		}
 	}
 	cmd := exec.Command(f.program[0], f.program[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.In, s.Out, s.Err
 	cmd.Env = append(slices.Clone(s.Environ), tokenVariable+"="+grant.Token().String())
 	j, err := job.Start(ctx, cmd, session.Left)
+	if err != nil && cmd.Process == nil {
+		err = notStartedError{err}
+	}
 	if err != nil {
 		return exitFailed, err
 	}
