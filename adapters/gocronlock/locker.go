@@ -57,7 +57,7 @@ func NewLocker(c *client.Client, config Config) (*Locker, error) {
 		options: append([]client.Option{client.HoldAtLeast(config.HoldAtLeast)}, config.Options...),
 	}
 	if l.maxDelay <= 0 || l.maxDelay >= config.HoldAtLeast {
-		return nil, fmt.Errorf("%w: a Locker needs 0 < MaxDelay < HoldAtLeast", client.ErrOption)
+		return nil, fmt.Errorf("%w: set HoldAtLeast, and keep MaxDelay between 0 and that", client.ErrOption)
 	}
 	if config.Crontab == "" {
 		return l, nil
