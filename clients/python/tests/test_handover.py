@@ -177,6 +177,32 @@ def test_healthy_holders_keep_their_locks(server, client, other, name):
         asyncio.run(main())
 
 
+@pytest.mark.parametrize("wrapped", [False, True])
+def test_task_is_awaited_after_its_gather_failed(server, other, name, wrapped):
+    async def fail(task):
+        await until(task.done)
+        raise KeyError
+
+    async def initialize():
+        task = asyncio.create_task(helper(other, name) if wrapped else other.acquire(name, ttl=600))
+        with contextlib.suppress(KeyError):
+            await asyncio.gather(task, fail(task))
+        await task
+
+    async def receiver():
+        await initialize()
+        await checks()
+        assert server.tokens(name)
+        raise KeyError
+
+    async def main():
+        with contextlib.suppress(KeyError):
+            await asyncio.create_task(receiver())
+        await until(lambda: not server.tokens(name))
+
+    asyncio.run(main())
+
+
 def test_lost_grant_is_not_delivered(server, other, name, fast_renewals):
     async def main():
         task = asyncio.create_task(other.acquire(name, ttl=600))

@@ -109,9 +109,9 @@ class Handover:
         return fate
 
     def _follow(self, future: object) -> list[Gone]:
-        return [self._route(waiter) for waiter in itertools.islice(_waiters(future), self._budget + 1)]
+        return [self._route(future, one) for one in itertools.islice(_waiters(future), self._budget + 1)]
 
-    def _route(self, waiter: object) -> Gone:
+    def _route(self, future: object, waiter: object) -> Gone:
         if waiter is _NOBODY:
             return lambda: self._waited
         if not self._budget or not isinstance(waiter, asyncio.Future | asyncio.TaskGroup):
@@ -122,7 +122,7 @@ class Handover:
             task = self._expect(waiter)
             self._onward.setdefault(task, onward)  # the first has no cycle
             return lambda: self._is_gone(task)
-        if _is_group(waiter):
+        if _discards(waiter, future) or (_is_gather(waiter) and not onward):
             group = Fate.of(waiter)
             return lambda: group.failed or _all_gone(onward)
         return lambda: _all_gone(onward)
@@ -158,7 +158,7 @@ class TaskHandover(Handover):
         receivers = self._follow(task)
         waiters = list(itertools.islice(_waiters(task), MAX_FUTURES))
         if creator is not None and _NOBODY not in waiters:
-            groups = [Fate.of(waiter) for waiter in waiters if _is_group(waiter)]
+            groups = [Fate.of(waiter) for waiter in waiters if _discards(waiter, task)]
             receivers.append(lambda: self._is_gone(creator) or any(one.failed for one in groups))
         self._receivers = receivers
 
@@ -194,9 +194,18 @@ def _all_gone(receivers: list[Gone]) -> bool:
     return bool(receivers) and all(gone() for gone in receivers)
 
 
-def _is_group(waiter: object) -> bool:
-    """Report whether the waiter discards all results if one of its tasks fails."""
-    return isinstance(waiter, asyncio.TaskGroup) or type(waiter).__name__ == "_GatheringFuture"
+def _is_gather(waiter: object) -> bool:
+    return type(waiter).__name__ == "_GatheringFuture"
+
+
+def _discards(waiter: object, future: object) -> bool:
+    """Report whether the result of the future is lost if a sibling fails.
+
+    A program can still await its own task. `gather` clears `_log_destroy_pending` on the others.
+    """
+    return isinstance(waiter, asyncio.TaskGroup) or (
+        _is_gather(waiter) and not getattr(future, "_log_destroy_pending", False)
+    )
 
 
 def _waiters(future: object) -> Iterator[object]:
