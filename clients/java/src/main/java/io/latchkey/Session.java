@@ -52,6 +52,8 @@ final class Session {
     private final AtomicBoolean closing = new AtomicBoolean();
     /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
     private final Set<Request> denied = new HashSet<>();
+    /** The send time of the last renewal that the server accepted. It is used on the loop. */
+    private long accepted;
     private volatile Request renewal;
     /** A minimum hold applies only if the application has received the grant. The lifts end it at the server. */
     private volatile boolean received;
@@ -61,7 +63,7 @@ final class Session {
     /** If set, a leader's task. The lease must outlast it. */
     private volatile Thread task;
 
-    /** The send time of the last successful renewal. Invariant: it stays once a granted session has run out. */
+    /** The send time of the last renewal that counts. Invariant: it stays once a granted session has run out. */
     private long renewed;
     /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
     private boolean granted;
@@ -167,6 +169,7 @@ final class Session {
                     Threads.log(Level.DEBUG, "cannot check " + subject + ": " + Loop.cause(e), null);
                 } else if (held.test(body)) {
                     denied.remove(request);
+                    extend();
                 } else {
                     lose(lost(Reason.TAKEN, TAKEN));
                 }
@@ -314,7 +317,8 @@ final class Session {
                 return;
             }
             response.require();
-            record(response.sent());
+            accepted = response.sent();
+            extend();
             scheduleRenewal(response.sent());
         }).whenComplete((unused, e) -> {
             overdue.cancel(false);
@@ -337,9 +341,9 @@ final class Session {
         Loop.after(pause, this::renew);
     }
 
-    private synchronized void record(long sent) {
+    private synchronized void extend() {
         if (!granted || remaining() > 0 && denied.isEmpty()) {
-            renewed = Math.max(renewed, sent);
+            renewed = Math.max(renewed, accepted);
         }
     }
 
