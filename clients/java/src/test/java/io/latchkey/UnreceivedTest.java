@@ -53,6 +53,21 @@ class UnreceivedTest extends WithServer {
     }
 
     @Test
+    void documentedCleanupReleasesACombination() throws Exception {
+        Grant busy = client.lock(name + "busy", LONG);
+        var futures = List.of(client.acquireAsync(name, LONG), client.acquireAsync(name + "busy", LONG));
+        timeOut(CompletableFuture.allOf(futures.get(0), futures.get(1)));
+        eventually(futures.get(0)::isDone);
+        server.awaitWaiters(name + "busy", 1);
+        for (CompletableFuture<Grant> future : futures) {
+            future.cancel(false);
+            future.thenAccept(Grant::close);
+        }
+        busy.close();
+        client.lockAll(List.of(name, name + "busy"), LONG).close();
+    }
+
+    @Test
     void lostGrantIsNotDelivered() throws Exception {
         CompletableFuture<Grant> future = client.acquireAsync(name, LONG.holdAtMost(Duration.ofMillis(300)));
         awaitHolders(1);
