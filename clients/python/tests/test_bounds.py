@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -105,6 +106,42 @@ def test_grant_of_a_cancelled_acquire_has_no_minimum(server, name):
             await client.acquire(name, timeout=PATIENCE)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("end", ["cancel", "close"])
+def test_grant_whose_response_is_lost_has_no_minimum(server, endpoint, client, name, end):
+    names, granted = [name, "z" + name], threading.Event()
+
+    def lose_response(request):
+        if server.http.post(ACQUIRE, json=request).status_code == 200:
+            granted.set()
+        return 502, {}
+
+    async def main():
+        async with latchkey.AsyncClient(endpoint.address) as other:
+            acquiring = asyncio.create_task(other.acquire(names, hold_at_least=600))
+            assert await asyncio.to_thread(granted.wait, PATIENCE)
+            if end == "cancel":
+                acquiring.cancel()
+                await asyncio.wait([acquiring])
+        await asyncio.gather(acquiring, return_exceptions=True)
+
+    endpoint.responses[ACQUIRE] = lose_response
+    asyncio.run(main())
+    client.acquire(names, timeout=0)
+
+
+def test_cancelled_waiter_lifts_no_other_minimum(server, client, name):
+    async def main():
+        async with latchkey.AsyncClient(server.address) as other:
+            await (await other.acquire(name, client_id="job", hold_at_least=600)).release()
+            waiting = asyncio.create_task(other.acquire(name, client_id="job", hold_at_least=600))
+            await asyncio.to_thread(server.await_waiters, name, 1)
+            waiting.cancel()
+
+    asyncio.run(main())
+    with pytest.raises(latchkey.NotAcquired, match="minimum hold"):
+        client.acquire(name, timeout=0)
 
 
 def test_exit_waits_for_the_minimum_but_a_child_does_not(server, old_node, name):

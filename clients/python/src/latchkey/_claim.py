@@ -23,6 +23,8 @@ class Claim(abc.ABC):
     hold_at_most = math.inf
     # Whether the server enforces hold_at_least. It is known after the acquire.
     server_keeps_minimum = False
+    # Whether the server may have started a minimum, even if no grant has arrived.
+    may_have_minimum = False
 
     def __init__(self, names: list[str], ttl: float, label: str) -> None:
         if not 0 < check_seconds("ttl", ttl) < math.inf:

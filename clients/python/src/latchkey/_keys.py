@@ -24,6 +24,12 @@ def entry_key(name: str, session_id: str) -> Json:
     return {"key": encode(f"{name}/{int(session_id, 16):x}")}
 
 
+def hold_keys(name: str, session_id: str) -> Json:
+    """Return the range of the keys that keep a session's minimum hold."""
+    stem = f"{name}/{int(session_id, 16):x}-hold"
+    return {"key": encode(stem + "-"), "range_end": encode(stem + ".")}
+
+
 def all_keys(name: str) -> Json:
     """Return the range of all keys under `name/`."""
     return {"key": encode(name + "/"), "range_end": encode(name + "0")}

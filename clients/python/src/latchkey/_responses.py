@@ -15,10 +15,10 @@ RENEW_SESSION = "/api/v1/sessions/renew"
 CLOSE_SESSION = "/api/v1/sessions/close"
 ACQUIRE = "/api/v1/locks/acquire"
 RENEW = "/api/v1/locks/renew"
-FORCE_RELEASE = "/api/v1/locks/force-release"
 VALIDATE = "/api/v1/locks/validate"
 LOGIN = "/v3/auth/authenticate"
 RANGE = "/v3/kv/range"
+DELETE_RANGE = "/v3/kv/deleterange"
 TXN = "/v3/kv/txn"
 WATCH = "/v3/watch"
 
@@ -116,11 +116,9 @@ def _is_success(path: str, request: Json, body: Json) -> bool:
         return body.get("acquired") is True and _are_grants(request, grants_of(body))
     if path == RENEW:
         return body.get("renewed") is True and _is_positive(body.get("lease_time_ms"))
-    if path == FORCE_RELEASE:
-        return isinstance(body.get("released"), bool)
     if path == VALIDATE:
         return isinstance(body.get("valid"), bool) and "holders" in body
-    if path in (RANGE, TXN):
+    if path in (RANGE, DELETE_RANGE, TXN):
         header = body.get("header")
         return isinstance(header, dict) and _is_text(header.get("revision")) and "cluster_id" in header
     raise AssertionError(f"no check for the response to {path}")

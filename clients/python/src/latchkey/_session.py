@@ -14,9 +14,10 @@ from ._calls import Rank
 from ._claim import Claim, Tokens, renew_session
 from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
+from ._keys import hold_keys
 from ._lifetime import SAFE_SHARE, Lifetime, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
-from ._responses import CLOSE_SESSION, FORCE_RELEASE, OPEN_SESSION, RENEW_SESSION, VALIDATE
+from ._responses import CLOSE_SESSION, DELETE_RANGE, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
 
@@ -291,8 +292,6 @@ class Session:
             async with asyncio.timeout(timeout):
                 if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
-                if self._aborted and self.claim.server_keeps_minimum:
-                    await self._lift_minimum(timeout / 2)
                 await self._send_close(Rank.RELEASE)
         except (TimeoutError, Unavailable):
             self.revoked.fail(self._transport.unavailable(timeout))
@@ -304,14 +303,6 @@ class Session:
         self._forget(self)
         self.revoked.succeed(None)
 
-    async def _lift_minimum(self, timeout: float) -> None:
-        """Let another host run the job, because no work has started under this grant."""
-        with contextlib.suppress(TimeoutError, Error):
-            async with asyncio.timeout(timeout):
-                for name, token in self.tokens.items():
-                    body = {"lock_key": name, "fencing_token": token, "reason": "the acquire was cancelled"}
-                    await self._transport.call(FORCE_RELEASE, body, Rank.RELEASE)
-
     async def _keep_revoking(self) -> None:
         """Spare the next holder the rest of a long TTL after an outage or a denial."""
         while clock() < self.lifetime.until:
@@ -322,6 +313,10 @@ class Session:
     async def _send_close(self, rank: Rank) -> None:
         if self.id is not None:
             await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
+            if self.claim.may_have_minimum and (self._aborted or not self.tokens):
+                # No work has started, so another host may run the job. A closed session starts no minimum.
+                for name in self.claim.names:
+                    await self._transport.call(DELETE_RANGE, hold_keys(name, self.id), rank)
 
     async def _confirm(self, timeout: float) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""

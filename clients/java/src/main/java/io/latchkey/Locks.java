@@ -171,6 +171,9 @@ final class Locks {
             names.forEach(name -> nesting.watch(order.identity(), name, session, Pacing.FIRST_PAUSE));
         }
         return send(session, body, order.deadline()).thenCompose(response -> {
+            if (response.status() == 409) {
+                session.mayHaveMinimum(false);
+            }
             if (response.body().has("deadlock")) {
                 throw deadlock(response);
             }
@@ -199,18 +202,11 @@ final class Locks {
     private static CompletableFuture<Grant> hold(Session session, Order order, String clientId, JsonNode granted) {
         SortedMap<String, Long> tokens = new TreeMap<>();
         LockOptions.Bounds bounds = order.options().bounds;
-        List<Request> lifts = new ArrayList<>();
         boolean serverKeeps = true;
         for (JsonNode grant : order.names().size() == 1 ? List.of(granted) : granted.path("grants")) {
-            String name = grant.path("lock_key").asText();
-            tokens.put(name, grant.path("fencing_token").asLong());
-            long minimum = grant.path(Request.MINIMUM).asLong();
-            serverKeeps &= minimum >= bounds.leastMillis();
-            if (minimum > 0) {
-                lifts.add(Request.forceRelease(name, tokens.get(name), "the application did not receive the grant"));
-            }
+            tokens.put(grant.path("lock_key").asText(), grant.path("fencing_token").asLong());
+            serverKeeps &= grant.path(Request.MINIMUM).asLong() >= bounds.leastMillis();
         }
-        session.unlessReceived(lifts);
         String first = tokens.firstKey();
         session.renewWith(Request.renewLock(session.id, first, clientId, tokens.get(first)));
         tokens.forEach((name, token) -> {
@@ -223,6 +219,7 @@ final class Locks {
     }
 
     private CompletableFuture<Response> send(Session session, ObjectNode body, long deadline) {
+        session.mayHaveMinimum(body.has(Request.MINIMUM));
         Supplier<Request> blocking = () -> Request.acquire(body, Math.min(deadline - Clock.now(), MAX_BLOCK));
         CompletableFuture<Response> waited = deadline <= Clock.now() ? CompletableFuture.completedFuture(null)
                 : new Wait(transport, blocking, session.ended, deadline).run();

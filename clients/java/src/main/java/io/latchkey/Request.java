@@ -67,10 +67,11 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
                 r -> r.path("renewed").booleanValue() && on(session, r));
     }
 
-    static Request forceRelease(String name, long token, String reason) {
-        return new Request("/api/v1/locks/force-release",
-                Json.object().put("lock_key", name).put("fencing_token", token).put("reason", reason),
-                r -> r.path("released").isBoolean(), Window.Rank.RELEASE);
+    /** Deletes the keys that keep the minimum hold of a queue entry. */
+    static Request liftMinimum(String entry) {
+        return new Request("/v3/kv/deleterange",
+                Json.object().put("key", Json.encode(entry + "-hold-")).put("range_end", Json.encode(entry + "-hold.")),
+                Request::fromGateway, Window.Rank.RELEASE);
     }
 
     static Request validate(String name, long token) {

@@ -55,9 +55,10 @@ final class Session {
     /** The send time of the last renewal that the server accepted. It is used on the loop. */
     private long accepted;
     private volatile Request renewal;
-    /** A minimum hold applies only if the application has received the grant. The lifts end it at the server. */
+    /** A minimum hold applies only if the application has received the grant. */
     private volatile boolean received;
-    private volatile List<Request> lifts = List.of();
+    /** Whether the server may have started a minimum, even if no grant has arrived. It is used on the loop. */
+    private boolean mayHaveMinimum;
     /** If set, the only thread that can release the lock. */
     private volatile Thread owner;
     /** If set, a leader's task. The lease must outlast it. */
@@ -92,7 +93,7 @@ final class Session {
         return Long.parseUnsignedLong(id, 16);
     }
 
-    /** Returns the key of the session's candidate in an election. */
+    /** Returns the key of the session's entry in a queue or election. */
     String keyUnder(String name) {
         return name + "/" + Long.toHexString(lease());
     }
@@ -136,8 +137,8 @@ final class Session {
         renewal = request;
     }
 
-    void unlessReceived(List<Request> requests) {
-        lifts = requests;
+    void mayHaveMinimum(boolean may) {
+        mayHaveMinimum = may;
     }
 
     void receive() {
@@ -271,8 +272,10 @@ final class Session {
     }
 
     private void revoke() {
-        new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout))
-                .run(received ? List.of() : lifts).thenRun(() -> closed.fire(released));
+        List<Request> lifts = received || !mayHaveMinimum ? List.of()
+                : names.stream().map(this::keyUnder).map(Request::liftMinimum).toList();
+        new Revocation(transport, id, subject, lifts, Clock.now() + Math.max(ttl, transport.timeout))
+                .run().thenRun(() -> closed.fire(released));
     }
 
     private void expire() {

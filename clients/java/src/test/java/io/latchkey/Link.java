@@ -22,6 +22,8 @@ final class Link implements AutoCloseable {
     volatile boolean oldServer;
     /** While set, a connection turns silent at its next acquire. */
     volatile boolean dropAcquires;
+    /** While set, a connection turns silent at the next response to an acquire. */
+    volatile boolean dropGrants;
     /** Counts the acquires that were forwarded or dropped. */
     final AtomicInteger acquires = new AtomicInteger();
     private final InetAddress loopback = InetAddress.getByName("127.0.0.1");
@@ -56,6 +58,9 @@ final class Link implements AutoCloseable {
                         acquires.incrementAndGet();
                     }
                     if (from == server) {
+                        if (waiting && dropGrants) {
+                            silent = true;
+                        }
                         waiting = false;
                         data = data.replace(UNKNOWN_FIELD, "keep_position")
                                 .replace(UNKNOWN_MINIMUM, "hold_at_least_ms");

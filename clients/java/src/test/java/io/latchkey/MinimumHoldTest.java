@@ -40,6 +40,32 @@ class MinimumHoldTest extends WithServer {
     }
 
     @Test
+    void grantWhoseResponseIsLostKeepsNoMinimum() throws Exception {
+        List<String> names = List.of(name + "a", name + "b");
+        for (boolean cancel : List.of(true, false)) {
+            try (Link link = new Link(server.port); LatchkeyClient own = LatchkeyClient.create(link.address)) {
+                link.dropGrants = true;
+                var future = own.acquireAllAsync(names, HOUR);
+                eventually(link::hasStuckConnection);
+                if (cancel) {
+                    future.cancel(false);
+                }
+            }
+            client.tryLockAll(names, LONG, Duration.ZERO).orElseThrow().close();
+        }
+    }
+
+    @Test
+    void cancelledWaiterLiftsNoOtherMinimum() throws Exception {
+        try (LatchkeyClient own = LatchkeyClient.create(server.address)) {
+            own.acquireAsync(name, HOUR.clientId("job")).thenAccept(Grant::close).get();
+            own.acquireAsync(name, HOUR.clientId("job"));
+            server.awaitWaiters(name, 1);
+        }
+        assertEquals(Optional.empty(), client.tryLock(name, LONG, Duration.ZERO));
+    }
+
+    @Test
     void shutdownNowAndCloseReturnAtOnce() throws Exception {
         ExecutorService pool = Executors.newSingleThreadExecutor(Threads.daemons("test"));
         LatchkeyClient own = LatchkeyClient.create(server.address);
