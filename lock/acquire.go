@@ -196,14 +196,20 @@ func (a *attempt) acquire(ctx context.Context, names []string) ([]*Grant, error)
 		return grants, ctx.Err()
 	}
 	// The earlier locks have aged meanwhile, and may have been force-released.
+	err = eachTicket(a.tickets[:len(names)-1], func(i int, t *ticket) (err error) {
+		grants[i], err = t.confirm(ctx)
+		return err
+	})
+	return grants, cmp.Or(err, ctx.Err())
+}
+
+// eachTicket calls fn for all tickets concurrently.
+func eachTicket(tickets []*ticket, fn func(int, *ticket) error) error {
 	var g errgroup.Group
-	for i, t := range a.tickets[:len(names)-1] {
-		g.Go(func() (err error) {
-			grants[i], err = t.confirm(ctx)
-			return err
-		})
+	for i, t := range tickets {
+		g.Go(func() error { return fn(i, t) })
 	}
-	return grants, cmp.Or(g.Wait(), ctx.Err())
+	return g.Wait()
 }
 
 // takeAll takes the locks in order, and returns the last grant. It keeps each lock alive while it takes the later ones.

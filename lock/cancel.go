@@ -77,11 +77,7 @@ func isRefusal(err error) bool {
 
 // withdraw removes the attempt from its entry. It is idempotent.
 func (t *ticket) withdraw(ctx context.Context) error {
-	load := func() (*Standing, error) {
-		e, _, err := t.s.load(ctx, t.key)
-		return e, err
-	}
-	err := t.s.update(ctx, t.entry, load, func(found *Standing) (*lockcmd.Command, error) {
+	err := t.s.update(ctx, t.entry, t.s.loader(ctx, t.key), func(found *Standing) (*lockcmd.Command, error) {
 		if found == nil {
 			if t.entry == nil || !t.entry.Own {
 				return nil, nil

@@ -15,6 +15,7 @@ import (
 // started once it is on a countdown. See docs/design/minimum-hold.md.
 
 // A hold key is the entry's key, holdInfix and holdIDLength random characters. It sorts after the lock-delay key.
+// The clients find their hold keys by holdInfix, so it cannot change.
 const (
 	holdInfix    = "-hold-"
 	holdIDLength = 16
@@ -68,11 +69,7 @@ func (e *Standing) reservation() *lockcmd.Op {
 // dropOrphan deletes a reserved hold key if its entry was deleted through etcd's API. Such a key can never start, and
 // its session could keep it forever.
 func (s *Service) dropOrphan(ctx context.Context, key string) error {
-	load := func() (*Standing, error) {
-		hold, _, err := s.load(ctx, key)
-		return hold, err
-	}
-	return s.update(ctx, nil, load, func(hold *Standing) (*lockcmd.Command, error) {
+	return s.update(ctx, nil, s.loader(ctx, key), func(hold *Standing) (*lockcmd.Command, error) {
 		if hold == nil || !hold.Guards || !isReserved(hold.Place) {
 			return nil, nil
 		}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -20,7 +19,7 @@ import (
 const (
 	// maxTimed bounds the minimum holds that one node ends punctually. Further ones end with their leases.
 	maxTimed = MaxWaiters
-	// maxTransit bounds the allowance for a grant's way to its client, which is 5% of the minimum.
+	// maxTransit bounds the allowance for the latency of a grant's response, which is 5% of the minimum.
 	maxTransit = 100 * time.Millisecond
 	// promptStart is how long the start of a minimum may take without another renewal. The countdown is that much longer.
 	promptStart = 250 * time.Millisecond
@@ -39,12 +38,12 @@ func (c *countdown) duration() time.Duration { return c.minimum + min(c.minimum/
 // startMinimums starts the minimum holds of an attempt that has all its locks, and reports them in the grants.
 func (a *attempt) startMinimums(ctx context.Context, grants []*Grant) error {
 	began, started := time.Now(), make([]*countdown, len(grants))
-	err := a.eachTicket(func(i int, t *ticket) (err error) {
+	err := eachTicket(a.tickets, func(i int, t *ticket) (err error) {
 		started[i], err = t.startMinimum(ctx)
 		return err
 	})
 	if err == nil && time.Since(began) > promptStart {
-		err = a.eachTicket(func(i int, t *ticket) (err error) {
+		err = eachTicket(a.tickets, func(i int, t *ticket) (err error) {
 			if grants[i], err = t.confirm(ctx); err != nil || started[i] == nil {
 				return err
 			}
@@ -64,15 +63,6 @@ func (a *attempt) startMinimums(ctx context.Context, grants []*Grant) error {
 		}
 	}
 	return nil
-}
-
-// eachTicket calls fn for all tickets concurrently.
-func (a *attempt) eachTicket(fn func(int, *ticket) error) error {
-	var g errgroup.Group
-	for i, t := range a.tickets {
-		g.Go(func() error { return fn(i, t) })
-	}
-	return g.Wait()
 }
 
 // startMinimum starts or restarts the minimum of a ticket that holds its lock. It returns nil if the hold key is gone.

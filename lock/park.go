@@ -75,11 +75,7 @@ func (s *Service) expireParked(key string) {
 		return
 	}
 	s.persist(wait, key, func(ctx context.Context) error {
-		load := func() (*Standing, error) {
-			e, _, err := s.load(ctx, key)
-			return e, err
-		}
-		return s.update(ctx, nil, load, func(e *Standing) (*lockcmd.Command, error) {
+		return s.update(ctx, nil, s.loader(ctx, key), func(e *Standing) (*lockcmd.Command, error) {
 			if e == nil || e.mod != mod {
 				return nil, nil
 			}

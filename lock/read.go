@@ -93,6 +93,14 @@ func (s *Service) load(ctx context.Context, key string) (e *Standing, rev int64,
 	return e, header.GetRevision(), err
 }
 
+// loader returns load of a key in the form that update takes.
+func (s *Service) loader(ctx context.Context, key string) func() (*Standing, error) {
+	return func() (*Standing, error) {
+		e, _, err := s.load(ctx, key)
+		return e, err
+	}
+}
+
 // loadLocal reads one key from this node's replica, if it has one. The result may be stale or nil.
 func (s *Service) loadLocal(ctx context.Context, key string) *Standing {
 	r := &pb.RangeRequest{Key: []byte(key)}
