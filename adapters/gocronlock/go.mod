@@ -2,6 +2,8 @@ module github.com/latchkey-db/latchkey/adapters/gocronlock
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/jonboulle/clockwork v0.5.0

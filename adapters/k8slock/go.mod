@@ -2,6 +2,8 @@ module github.com/latchkey-db/latchkey/adapters/k8slock
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	github.com/latchkey-db/latchkey v1.1.0
 	go.etcd.io/etcd/client/v3 v3.7.3

@@ -2,6 +2,8 @@ module github.com/latchkey-db/latchkey/bench/peers
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool go.etcd.io/etcd/server/v3
 
 require go.etcd.io/etcd/server/v3 v3.7.3 // indirect

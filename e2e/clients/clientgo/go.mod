@@ -2,6 +2,8 @@ module github.com/latchkey-db/latchkey/e2e/clients/clientgo
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	go.etcd.io/etcd/api/v3 v3.7.3
 	go.etcd.io/etcd/client/v3 v3.7.3
