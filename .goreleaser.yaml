@@ -2,6 +2,10 @@
 version: 2
 project_name: latchkey
 
+before:
+  hooks:
+    - go run -C tools ./notices ../cmd/latchkey ../THIRD_PARTY_NOTICES linux_amd64 linux_arm64 darwin_amd64 darwin_arm64 windows_amd64
+
 builds:
   - main: ./cmd/latchkey
     env: [CGO_ENABLED=0]
@@ -15,6 +19,7 @@ archives:
   - builds_info: &fixed {owner: root, group: root, mtime: "{{ .CommitDate }}"}
     files:
       - {src: LICENSE, info: *fixed}
+      - {src: THIRD_PARTY_NOTICES, info: *fixed}
       - {src: README.md, info: *fixed}
       - {src: CHANGELOG.md, info: *fixed}
     format_overrides:
@@ -31,10 +36,11 @@ nfpms:
     description: |-
       Replicated lock and coordination store
       Fair locks, semaphores and fencing tokens over HTTP and gRPC, and etcd's v3 API.
-    dependencies: [passwd]
+    dependencies: [ca-certificates, passwd]
     contents:
       - {src: deploy/debian/latchkey.service, dst: /lib/systemd/system/latchkey.service, file_info: {mode: 0644}}
       - {src: LICENSE, dst: /usr/share/doc/latchkey/copyright, file_info: {mode: 0644}}
+      - {src: THIRD_PARTY_NOTICES, dst: /usr/share/doc/latchkey/THIRD_PARTY_NOTICES, file_info: {mode: 0644}}
       - src: deploy/debian/latchkey.yaml
         dst: /etc/latchkey/latchkey.yaml
         type: config|noreplace
