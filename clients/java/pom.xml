@@ -8,18 +8,24 @@
   <version>1.0.0</version>
   <name>Latchkey client</name>
   <description>Distributed locks, semaphores and leader election on a Latchkey cluster</description>
+  <url>https://github.com/latchkey-db/latchkey</url>
   <licenses>
     <license>
       <name>Apache-2.0</name>
       <url>https://www.apache.org/licenses/LICENSE-2.0</url>
     </license>
   </licenses>
+  <scm>
+    <url>https://github.com/latchkey-db/latchkey</url>
+    <connection>scm:git:https://github.com/latchkey-db/latchkey.git</connection>
+    <developerConnection>scm:git:ssh://git@github.com/latchkey-db/latchkey.git</developerConnection>
+  </scm>
 
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- .ci/java replaces these with Debian's versions. -->
-    <jackson.version>2.18.2</jackson.version>
+    <jackson.version>2.21.9</jackson.version>
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>
     <!-- Only the tests need these modules. -->
@@ -123,6 +129,58 @@
                 <arg>-Werror</arg>
               </compilerArgs>
             </configuration>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+    <profile>
+      <!-- Maven Central requires these jars. -->
+      <id>release</id>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-source-plugin</artifactId>
+            <version>3.2.1</version>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>jar-no-fork</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <artifactId>maven-javadoc-plugin</artifactId>
+            <version>3.4.1</version>
+            <configuration>
+              <doclint>all,-missing</doclint>
+              <notimestamp>true</notimestamp>
+              <quiet>true</quiet>
+              <!-- The default has a year. -->
+              <bottom>Licensed under the Apache License 2.0.</bottom>
+            </configuration>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>jar</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <artifactId>maven-resources-plugin</artifactId>
+            <executions>
+              <execution>
+                <id>javadoc-license</id>
+                <phase>prepare-package</phase>
+                <goals>
+                  <goal>resources</goal>
+                </goals>
+                <configuration>
+                  <outputDirectory>${project.build.directory}/apidocs</outputDirectory>
+                </configuration>
+              </execution>
+            </executions>
           </plugin>
         </plugins>
       </build>
