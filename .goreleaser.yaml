@@ -52,7 +52,7 @@ nfpms:
       postremove: deploy/debian/postrm
 
 snapshot:
-  version_template: 1.0.0
+  version_template: 1.1.0
 
 changelog:
   disable: true

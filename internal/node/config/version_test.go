@@ -8,10 +8,13 @@ import (
 )
 
 func TestVersionsAgree(t *testing.T) {
-	const artifact = `(?:latchkey[-_:]|latchkey-client-|<version>)(\d+\.\d+\.\d+)`
+	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|@v|<version>)(\d+\.\d+\.\d+)`
+	const required = `latchkey-db/latchkey v(.+)`
 	for file, pattern := range map[string]string{
 		".goreleaser.yaml":                `version_template: (.+)`,
 		"CHANGELOG.md":                    `(?s)\A.*?\n## (\d\S*)`,
+		"adapters/gocronlock/go.mod":      required,
+		"adapters/k8slock/go.mod":         required,
 		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
 		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
