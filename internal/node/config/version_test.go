@@ -8,7 +8,7 @@ import (
 )
 
 func TestVersionsAgree(t *testing.T) {
-	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|@v|<version>)(\d+\.\d+\.\d+)`
+	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|\$\w@v|<version>)(\d+\.\d+\.\d+)`
 	const required = `latchkey-db/latchkey v(.+)`
 	for file, pattern := range map[string]string{
 		".goreleaser.yaml":                `version_template: (.+)`,
