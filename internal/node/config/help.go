@@ -69,9 +69,21 @@ func WriteHelp(w io.Writer) error {
 	return nil
 }
 
+// shownDefault returns the value that is the same as omitting the option, or "" if there is none to show.
+func (o *option) shownDefault() string {
+	if _, presenceMatters := o.value.(noted); presenceMatters {
+		return ""
+	}
+	return o.value.String()
+}
+
 func writeOption(b *bytes.Buffer, o *option) {
 	fmt.Fprintf(b, "  --%s", o.name)
-	if def := o.value.String(); o.value.kind() != kindSwitch || def == "true" {
+	switch def := o.shownDefault(); {
+	case o.value.kind() == kindSwitch && def != "true":
+	case def == "":
+		b.WriteString(" VALUE")
+	default:
 		fmt.Fprintf(b, " '%s'", def)
 	}
 	b.WriteByte('\n')

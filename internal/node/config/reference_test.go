@@ -46,7 +46,7 @@ func reference() string {
 			if o.help == "" {
 				continue
 			}
-			value, help := o.value.String(), escapeCell(o.help)+"."
+			value, help := o.shownDefault(), escapeCell(o.help)+"."
 			if value != "" {
 				value = "`" + value + "`"
 			}

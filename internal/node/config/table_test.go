@@ -237,7 +237,8 @@ func TestHelpListsTheTable(t *testing.T) {
 	}
 	for _, g := range newConfig().groups() {
 		for _, o := range g.options {
-			entry := strings.Contains(entries, "\n  --"+o.name+" '") || strings.Contains(entries, "\n  --"+o.name+"\n")
+			entry := strings.Contains(entries, "\n  --"+o.name+" '") || strings.Contains(entries, "\n  --"+o.name+" VALUE\n") ||
+				strings.Contains(entries, "\n  --"+o.name+"\n")
 			named := slices.Contains(strings.Fields(text), "--"+o.name)
 			shown := !o.fileOnly && g.title != obsolete
 			if want := shown && o.help != ""; entry != want {
