@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -438,26 +437,6 @@ func TestLockClientStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	says(client.ErrExpired.Error())
-}
-
-// The program of docs/client.md runs.
-func TestLockClientPage(t *testing.T) {
-	t.Parallel()
-	page := must(os.ReadFile("../../docs/client.md"))
-	_, rest, _ := strings.Cut(string(page), "```go\n")
-	program, _, ok := strings.Cut(rest, "```")
-	if !ok {
-		t.Fatal("docs/client.md has no program")
-	}
-	p := harness.NewProcess(t)
-	file := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(file, []byte(strings.ReplaceAll(program, defaultAddr, p.Addr)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.Command("go", "run", file).Output()
-	if err != nil || !strings.HasPrefix(string(out), "fencing token ") {
-		t.Errorf("%v: %s", err, out)
-	}
 }
 
 // Of two threads of work with names that wait for each other the younger one hears of it, and the

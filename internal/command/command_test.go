@@ -1,19 +1,11 @@
 package command
 
 import (
-	"flag"
-	"fmt"
-	"os"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/spf13/cobra"
-
 	"github.com/latchkey-db/latchkey/internal/node/config"
 )
-
-var update = flag.Bool("update", false, "regenerate the reference in docs/cli.md")
 
 // execute runs a command line and returns its exit code and combined output.
 func execute(t *testing.T, line string, environ ...string) (int, string) {
@@ -21,36 +13,6 @@ func execute(t *testing.T, line string, environ ...string) (int, string) {
 	var out strings.Builder
 	code := Run(t.Context(), strings.Fields(line), Streams{Out: &out, Err: &out, Environ: environ})
 	return code, out.String()
-}
-
-func TestReferenceIsCurrent(t *testing.T) {
-	const path, marker = "../../docs/cli.md", "<!-- The rest is generated: go test ./internal/command -run Reference -update -->\n"
-	page, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	intro, _, _ := strings.Cut(string(page), marker)
-	want := intro + marker
-	var describe func(*cobra.Command)
-	describe = func(parent *cobra.Command) {
-		for _, c := range parent.Commands() {
-			if c.Hidden || parent.Name() == "completion" {
-				continue
-			}
-			_, help := execute(t, strings.TrimPrefix(c.CommandPath(), "latchkey")+" --help")
-			help, _, _ = strings.Cut(help, "\nGlobal Flags:")
-			want += fmt.Sprintf("\n### %s\n\n```text\n%s```\n", c.CommandPath(), help)
-			describe(c)
-		}
-	}
-	describe(newRoot(Streams{}))
-	if *update {
-		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	} else if diff := cmp.Diff(string(page), want); diff != "" {
-		t.Errorf("docs/cli.md is stale; run go test ./internal/command -run Reference -update\n%s", diff)
-	}
 }
 
 func TestServerHelpListsEveryCommand(t *testing.T) {

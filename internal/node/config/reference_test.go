@@ -43,7 +43,7 @@ func reference() string {
 		all = append(all, g.options...)
 		header := "\n## " + g.title + "\n\n| Flag | Default | Description |\n|---|---|---|\n"
 		for _, o := range g.options {
-			if o.help == "" {
+			if o.help == "" || o.name == "config-file" || o.name == "version" || o.name == "help" { // the introduction has these
 				continue
 			}
 			value, help := o.shownDefault(), escapeCell(o.help)+"."
@@ -60,10 +60,10 @@ func reference() string {
 			header = ""
 		}
 	}
-	b.WriteString("\n## Flags without effect\n\n" + helpIdle)
-	writeByReason(&b, all, func(o option) string { return o.idle })
-	b.WriteString("\n## Unsupported flags\n\n" + helpAbsent)
-	writeByReason(&b, all, func(o option) string { return o.absent })
+	b.WriteString("\n## Flags without effect\n\nThese etcd flags are accepted. A non-default value logs a warning that says why it has no effect.\n\n")
+	writeNames(&b, all, func(o option) bool { return o.idle != "" })
+	b.WriteString("\n## Unsupported flags\n\n" + helpAbsent + "\n")
+	writeNames(&b, all, func(o option) bool { return o.absent != "" })
 	return b.String()
 }
 
@@ -74,16 +74,15 @@ func referenceName(o option) string {
 	return "`--" + o.name + "`"
 }
 
-// writeByReason writes a table with one row for each distinct, non-empty reason.
-func writeByReason(b *strings.Builder, all []option, reason func(option) string) {
+// writeNames lists the selected options, with those that share a reason on one line.
+func writeNames(b *strings.Builder, all []option, selected func(option) bool) {
 	names := make(map[string][]string)
 	for _, o := range all {
-		names[reason(o)] = append(names[reason(o)], referenceName(o))
+		names[o.idle+o.absent] = append(names[o.idle+o.absent], referenceName(o))
 	}
-	b.WriteString("\n| Flags | Note |\n|---|---|\n")
 	for _, o := range all {
-		if r := reason(o); r != "" && names[r][0] == referenceName(o) {
-			fmt.Fprintf(b, "| %s | %s |\n", strings.Join(names[r], ", "), escapeCell(r))
+		if related := names[o.idle+o.absent]; selected(o) && related[0] == referenceName(o) {
+			fmt.Fprintf(b, "- %s\n", strings.Join(related, ", "))
 		}
 	}
 }

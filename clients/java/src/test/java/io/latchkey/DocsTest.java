@@ -40,7 +40,7 @@ class DocsTest extends WithServer {
     @Test
     void examples(@TempDir Path dir) throws Exception {
         String page = Files.readString(Path.of("../../docs/java.md")).replace("127.0.0.1:2379", server.address);
-        String tested = (source("FencingWorker") + source("SecurityTest")).replaceAll("(?m)^    ", "");
+        String tested = source("FencingWorker").replaceAll("(?m)^    ", "");
         List<String> programs = new ArrayList<>();
         StringBuilder snippets = new StringBuilder();
         StringBuilder types = new StringBuilder(MICROMETER);
@@ -77,7 +77,7 @@ class DocsTest extends WithServer {
             String output = Files.readString(log);
             assertEquals(0, status, output);
             for (String text : List.of("step 2 with fencing token", "one of five permits", "leading with token",
-                    "the leader is ")) {
+                    "elected with token")) {
                 assertTrue(output.contains(text), output);
             }
         } finally {

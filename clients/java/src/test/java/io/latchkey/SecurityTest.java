@@ -80,7 +80,6 @@ class SecurityTest {
         server.close();
     }
 
-    // DocsTest checks that docs/java.md shows this method.
     static SSLContext trusting(Path caFile) throws Exception {
         KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
         store.load(null, null);
