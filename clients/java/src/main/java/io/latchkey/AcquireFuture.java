@@ -18,7 +18,7 @@ import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 
 /** The future of an {@link Acquisition} (the root), or one derived from it. It tracks the demand for the result. */
-final class AcquireFuture<T> extends CompletableFuture<T> {
+class AcquireFuture<T> extends CompletableFuture<T> {
     private final Acquisition<?> acquisition;
     private final boolean root;
 
@@ -34,6 +34,7 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
     /** Whether the stage exists for its side effect, and so must run although nobody waits for it. */
     private boolean sideEffect;
 
+    /** Only for {@link AcquireFutures} and the subclass that it defines. */
     AcquireFuture(Acquisition<?> acquisition, boolean root) {
         this.acquisition = acquisition;
         this.root = root;
@@ -107,7 +108,7 @@ final class AcquireFuture<T> extends CompletableFuture<T> {
 
     @Override
     public <U> CompletableFuture<U> newIncompleteFuture() {
-        AcquireFuture<U> next = new AcquireFuture<>(acquisition, false);
+        AcquireFuture<U> next = AcquireFutures.create(acquisition, false);
         synchronized (acquisition) {
             if (acquisition.finished()) {
                 receivers.clear();

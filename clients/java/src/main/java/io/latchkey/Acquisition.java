@@ -22,7 +22,7 @@ final class Acquisition<T> {
     private static final long RETENTION = 600 * Clock.SECOND;
     private static final Runnable NOTHING = () -> { };
 
-    private final AcquireFuture<T> root = new AcquireFuture<>(this, true);
+    private final AcquireFuture<T> root = AcquireFutures.create(this, true);
     private final Supplier<Call<T>> calls;
     private final Function<T, Optional<Grant>> grantOf;
     private final Signal closing;
