@@ -3,16 +3,18 @@
 package harness
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 )
 
 // BinaryVariable names the server that another process of the tests has built.
@@ -88,7 +90,7 @@ func buildShared(from, command, path string) (err error) {
 		return err
 	}
 	shared := filepath.Join(cache, filepath.Base(path))
-	cmd := exec.Command("go", "build", "-o", shared, command)
+	cmd := releasebuild.Command(context.Background(), shared, command)
 	cmd.Dir = from
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)

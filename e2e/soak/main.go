@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -26,6 +25,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 )
 
 // errBroken is returned for a run that found something.
@@ -86,7 +86,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	}
 	if o.binary == "" {
 		o.binary = filepath.Join(o.dir, "latchkey")
-		build := exec.CommandContext(ctx, "go", "build", "-o", o.binary, "github.com/latchkey-db/latchkey/cmd/latchkey")
+		build := releasebuild.Command(ctx, o.binary, "github.com/latchkey-db/latchkey/cmd/latchkey")
 		if text, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("build server: %w: %s", err, text)
 		}

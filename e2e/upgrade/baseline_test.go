@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 )
 
 // release is the commit of an earlier release.
@@ -43,16 +45,16 @@ func (r release) server(t *testing.T) string {
 	succeed(t, err)
 	toolchain, err := output("go", "env", "GOVERSION", "GOOS", "GOARCH")
 	succeed(t, err)
-	key := string(r) + "-" + strings.Join(strings.Fields(toolchain), "-")
+	key := string(r) + "-nocgo-" + strings.Join(strings.Fields(toolchain), "-")
 	bin := filepath.Join(cache, "latchkey-e2e", "releases", key, "latchkey")
 	if _, err = os.Stat(bin); errors.Is(err, fs.ErrNotExist) {
-		err = r.build(t.TempDir(), bin)
+		err = r.build(t.Context(), t.TempDir(), bin)
 	}
 	return harness.Must(t, bin, err)
 }
 
 // build builds the release's server in the directory work and installs it as bin.
-func (r release) build(work, bin string) error {
+func (r release) build(ctx context.Context, work, bin string) error {
 	root, err := output("git", "rev-parse", "--show-toplevel")
 	if err != nil {
 		return fmt.Errorf("this test needs a clone with its history: %w", err)
@@ -61,11 +63,15 @@ func (r release) build(work, bin string) error {
 	for _, args := range [][]string{
 		{"git", "-C", root, "archive", "--output", archive, string(r)},
 		{"tar", "-xf", archive, "-C", work},
-		{"env", "GOGC=400", "go", "build", "-C", work, "-buildvcs=false", "-ldflags=-w", "-o", built, "./cmd/latchkey"},
 	} {
 		if _, err := output(args[0], args[1:]...); err != nil {
-			return fmt.Errorf("build %s: %w", r, err)
+			return fmt.Errorf("extract %s: %w", r, err)
 		}
+	}
+	build := releasebuild.Command(ctx, built, "./cmd/latchkey")
+	build.Dir, build.Env = work, append(build.Env, "GOGC=400")
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w: %s", r, err, out)
 	}
 	return install(built, bin)
 }
