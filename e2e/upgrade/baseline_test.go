@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // release is the commit of an earlier release.
@@ -28,7 +29,10 @@ const (
 	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
 	fourthRelease release = "2aaab8f204de8da935381a474267b889e48ba359"
 	fifthRelease  release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
-	latestRelease         = fifthRelease
+
+	// Only the soak tier builds other releases than these.
+	previousRelease = fourthRelease
+	latestRelease   = fifthRelease
 )
 
 // latestVersion is the cluster version of latestRelease.
@@ -41,6 +45,9 @@ func (r release) String() string { return string(r[:7]) }
 // directory has none for this commit and Go version.
 func (r release) server(t *testing.T) string {
 	t.Helper()
+	if !testenv.Soak && r != previousRelease && r != latestRelease {
+		t.Fatalf("release %s is too old to be built in CI; give this test the tag soak", r)
+	}
 	cache, err := os.UserCacheDir()
 	succeed(t, err)
 	toolchain, err := output("go", "env", "GOVERSION", "GOOS", "GOARCH")

@@ -26,7 +26,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	t.Parallel()
 	recent := []release{latestRelease}
 	if latestVersion == system.Version {
-		recent = append(recent, fourthRelease) // an upgrade from the latest release leaves nothing to finalize
+		recent = append(recent, previousRelease) // an upgrade from the latest release leaves nothing to finalize
 	}
 	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, latestRelease}) {
 		t.Run(r.String(), func(t *testing.T) { holdRollBackAndFinalize(t, r) })

@@ -42,24 +42,20 @@ func TestDirectoriesOfEveryRelease(t *testing.T) {
 
 // layoutsOf returns the layouts that are upgraded from a release. Most run only in the soak tier.
 func layoutsOf(r release) []layout {
+	if !testenv.Soak && r != latestRelease {
+		return nil // internal/test/releases opens its stored directories in every tier
+	}
 	always := []layout{{nodes: 3, shards: 4, killed: true}}
 	soak := []layout{
+		{nodes: 1, shards: 1},
 		{nodes: 1, shards: 4, killed: true},
 		{nodes: 1, shards: 1, killed: true, compactedLog: r == firstRelease},
 		{nodes: 3, shards: 1, killed: true},
 		{nodes: 3, shards: 4},
 	}
-	if single := (layout{nodes: 1, shards: 1}); r == firstRelease {
-		always = append(always, single) // its directories are migrated
-	} else {
-		soak = append(soak, single)
-	}
 	if r != firstRelease && r != secondRelease {
 		always = append(always, layout{nodes: 3, shards: 1, killed: true, resharded: true})
 		soak = append(soak, layout{nodes: 3, shards: 4, resharded: true})
-	}
-	if r == thirdRelease || r == fourthRelease {
-		always, soak = nil, slices.Concat(always, soak) // internal/test/releases opens its directories in every tier
 	}
 	return testenv.Sized(always, slices.Concat(always, soak))
 }
