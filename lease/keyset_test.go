@@ -39,7 +39,7 @@ func TestKeySetSkipsExactlyThePermittedKeys(t *testing.T) {
 	}
 }
 
-func TestKeySetSeeksOncePerPermission(t *testing.T) {
+func TestKeySetNeverScansItsKeys(t *testing.T) {
 	comparisons := 0
 	s := keySet{more: btree.NewBTreeG(func(a, b []byte) bool {
 		comparisons++
@@ -47,6 +47,10 @@ func TestKeySetSeeksOncePerPermission(t *testing.T) {
 	})}
 	for i := range 10_000 {
 		s.add(fmt.Appendf(nil, "%c/%d", "ax"[i%2], i))
+	}
+	comparisons = 0
+	if s.add([]byte("a/new")); comparisons == 0 || comparisons > 100 {
+		t.Errorf("adding a key took %d comparisons", comparisons)
 	}
 	comparisons = 0
 	permitted := keys.NewSet(keys.FromRange([]byte("a"), []byte("b")), keys.FromRange([]byte("x"), []byte("y")))

@@ -239,27 +239,26 @@ func TestLeaseIDs(t *testing.T) {
 	harness.WantStatus(t, "too long", err, rpctypes.ErrGRPCLeaseTTLTooLarge)
 }
 
-// A lease with very many keys: attaching doesn't get slower, its end is one
+// A lease with very many keys: attaching doesn't get costlier, its end is one
 // revision, or one for each shard, that no reader sees half of, and others don't wait
 // for it (9294, kubernetes/kubernetes#96836).
 func TestLeaseWithManyKeys(t *testing.T) {
-	s := serve(t)
+	s := serve(t, "--enable-pprof")
 	keys := testenv.Sized(10_000, 50_000)
 	l := s.Grant(0, 3600)
 	w := s.OpenWatch()
 	w.Create(&createWatch{Key: []byte("many/"), RangeEnd: []byte("many0"), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
 	id := w.Created()
-	var took []time.Duration
+	var costs []int64
 	for i := 0; i < keys; i += 1000 {
-		begin := time.Now()
+		before := s.allocations()
 		s.attach(fmt.Sprintf("many/%03d/", i/1000), 1000, l)
-		took = append(took, time.Since(begin))
+		costs = append(costs, s.allocations()-before)
 	}
-	slices.Sort(took[:len(took)/2])
-	slices.Sort(took[len(took)/2:])
-	early, late := took[len(took)/4], took[len(took)/2+len(took)/4]
-	if late > 4*early+50*time.Millisecond {
-		t.Errorf("1000 keys took %v at first, %v in the end", early, late)
+	// Background work only adds to a count, so the minimum is stable. A cost per attached key makes the ratio 11 or more.
+	early, late := slices.Min(costs[:len(costs)/2]), slices.Min(costs[len(costs)/2:])
+	if late > 3*early {
+		t.Errorf("1000 keys took %d allocations at first, and %d in the end", early, late)
 	}
 	if ttl := s.TimeToLive(l); len(ttl.Keys) != keys {
 		t.Errorf("%d keys on the lease", len(ttl.Keys))
@@ -313,7 +312,7 @@ func TestLeaseWithManyKeys(t *testing.T) {
 	if slow := time.Duration(slowest.Load()); slow > harness.Promptly {
 		t.Errorf("another client's put took %v", slow)
 	} else {
-		t.Logf("1000 keys: %v at first, %v in the end; slowest put of another client %v", early, late, slow)
+		t.Logf("1000 keys: %d allocations at first, %d in the end; slowest put of another client %v", early, late, slow)
 	}
 }
 

@@ -96,6 +96,12 @@ func (s *served) heap() int64 {
 	return s.profileNumber("heap?debug=1&gc=1", `# HeapAlloc = (\d+)`)
 }
 
+// allocations returns the number of objects that the server has allocated since it started.
+func (s *served) allocations() int64 {
+	s.T.Helper()
+	return s.profileNumber("heap?debug=1", `# Mallocs = (\d+)`)
+}
+
 // comesDown waits until a number is at most some level.
 func (s *served) comesDown(what string, level int64, read func() int64) {
 	s.T.Helper()

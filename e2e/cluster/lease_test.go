@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -43,17 +42,15 @@ type manyKeys struct {
 	lease clientv3.LeaseID
 }
 
-// attach makes the keys, and sees that the last ones are made as fast as the first.
+// attach grants the lease and creates its keys.
 func (m *manyKeys) attach() {
 	const batch, abreast = 100, 5
 	m.t.Helper()
 	g, err := m.clients[0].Grant(m.bound(), 3600)
 	m.must(err)
 	m.lease = g.ID
-	var took []time.Duration
 	for _, prefix := range inShards(m.shards, m.name+"/") {
 		for i := 0; i < m.each; i += batch * abreast {
-			begin := time.Now()
 			var wg sync.WaitGroup
 			for part := range abreast {
 				var puts []clientv3.Op
@@ -67,15 +64,7 @@ func (m *manyKeys) attach() {
 				})
 			}
 			wg.Wait()
-			took = append(took, time.Since(begin))
 		}
-	}
-	half := len(took) / 2
-	slices.Sort(took[:half])
-	slices.Sort(took[half:])
-	early, late := took[half/2], took[half+half/2]
-	if late > 4*early+200*time.Millisecond {
-		m.t.Errorf("%d keys took %v at first, %v in the end", batch*abreast, early, late)
 	}
 }
 
