@@ -29,6 +29,7 @@ import (
 // A01, on one node: a token over a crash is accepted, or refused with the text that
 // makes clients log in again. Clients with name and password notice nothing.
 func TestTokensOverRestarts(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		flag string
 		want error
@@ -62,6 +63,7 @@ func TestTokensOverRestarts(t *testing.T) {
 
 // A simple token lasts for its TTL since its last use.
 func TestTokenTTL(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t, "--auth-token-ttl", "2")
 	s.enable()
 	token := s.token("root")
@@ -174,6 +176,7 @@ func (s *guarded) hash(root *clientv3.Client) uint32 {
 // A05: a lease with keys of one user is closed to another, also to be put keys on
 // inside a transaction, and open to root.
 func TestLeasesOfOtherUsers(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.member("u1", mayBoth, "a", "b")
 	s.member("u2", mayBoth, "b", "c")
@@ -247,6 +250,7 @@ func TestLeasesOfOtherUsers(t *testing.T) {
 
 // A07: rights to ranges, for reads and watches alike.
 func TestRangePermissions(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.member("u", mayRead, "a", "b")
 	s.addRole("root")
@@ -299,6 +303,7 @@ func (s *guarded) watchAs(user string) *harness.WatchStream {
 // the missing key, turned into the store's form before, the right to one key would
 // show all keys behind it.
 func TestWatchIsCheckedOnTheRawRange(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.member("one", mayRead, "a", "")
 	s.member("lowest", mayRead, "\x00", "")
@@ -340,6 +345,7 @@ func TestWatchIsCheckedOnTheRawRange(t *testing.T) {
 // What tells of the value before, or puts keys on a lease, needs the same rights
 // inside of transactions as outside, at any depth.
 func TestNestedTransactionsAreChecked(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.member("u", mayWrite, "w", "")
 	s.permit("u", mayRead, "r", "")
@@ -378,6 +384,7 @@ func TestNestedTransactionsAreChecked(t *testing.T) {
 
 // G09, by gRPC: a call with a bad token is answered, and the connection goes on.
 func TestBadTokenKeepsTheConnection(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.enable()
 	token := s.token("root")
@@ -407,6 +414,7 @@ func TestBadTokenKeepsTheConnection(t *testing.T) {
 // clientv3 with name and password goes on over all changes of users that leave it
 // its rights: reads, writes, leases, watches, locks.
 func TestClientLogsInAgain(t *testing.T) {
+	t.Parallel()
 	for name, flag := range map[string]string{"simple": "--auth-token=simple", "jwt": harness.JWTFlag(t)} {
 		t.Run(name, func(t *testing.T) {
 			s := serveUsers(t, flag)
@@ -455,6 +463,7 @@ func TestClientLogsInAgain(t *testing.T) {
 
 // Health checks and the ends of leases are the server's own business.
 func TestServerNeedsNoUser(t *testing.T) {
+	t.Parallel()
 	s := serveUsers(t)
 	s.enable()
 	for _, path := range []string{"/health", "/livez", "/readyz"} {

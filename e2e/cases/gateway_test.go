@@ -67,6 +67,7 @@ func (c *jsonClient) ok(path, body, token string) map[string]any {
 // A bad token is answered with 401 and JSON, and the connection goes on
 // (patroni/patroni 2552, 15256, 20332).
 func TestGatewayBadTokenKeepsTheConnection(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	c := newJSONClient(t, s.Addr)
 	c.ok("/v3/auth/user/add", `{"name":"root","password":"secret"}`, "")

@@ -133,6 +133,7 @@ func heard(tb testing.TB, what string, limit time.Duration, done <-chan *jsonAns
 
 // Who waits by HTTP hears at once that its own session is gone (19597, 12547).
 func TestWaiterByHTTPHearsOfItsLostSession(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	a, b := s.Grant(0, 60), s.Grant(0, 60)
 	s.lockHTTP(a).token(t)
@@ -146,6 +147,7 @@ func TestWaiterByHTTPHearsOfItsLostSession(t *testing.T) {
 // Who gives up waiting by HTTP is gone from the queue: by the deadline that it
 // names, by going away, and also if the server stands still meanwhile (10111, 18082).
 func TestGivingUpByHTTP(t *testing.T) {
+	t.Parallel()
 	for _, way := range []string{"deadline", "gone", "frozen"} {
 		t.Run(way, func(t *testing.T) {
 			s := serve(t)
@@ -188,6 +190,7 @@ func TestGivingUpByHTTP(t *testing.T) {
 // renewal on, and one of no time is answered with what it was given instead
 // (hashicorp/consul 1172, 4508).
 func TestTimeToLiveByHTTP(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	ttl := int64(testenv.Sized(3, 5))
 	granted := s.ask(s.Bound(), "/v3/lease/grant", fmt.Sprintf(`{"TTL":%d}`, ttl))
@@ -223,6 +226,7 @@ func TestTimeToLiveByHTTP(t *testing.T) {
 // it is renewed over others, and who has it twice has it by the same key and token.
 // The next renewal tells that it is lost (vitessio/vitess 11794, 11364, 7444).
 func TestLockByHTTPOutlivesItsConnection(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	ttl := int64(testenv.Sized(2, 10))
 	lease := s.Grant(0, ttl)
@@ -252,6 +256,7 @@ func TestLockByHTTPOutlivesItsConnection(t *testing.T) {
 // The limits of requests hold for JSON too, where the connection survives as well,
 // and its answers have none (apache/datafusion-ballista#416).
 func TestSizeLimitsByJSON(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	c := newJSONClient(t, s.Addr)
 	const kib = 1 << 10

@@ -32,6 +32,7 @@ func keysIn(kvs []*mvccpb.KeyValue) string {
 // A put inside a range that the same transaction deletes is refused, whole and
 // without a trace; the open range is not (22445).
 func TestPutIntoDeletedRange(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	s.Put("a", "old")
 	r := s.Revision()
@@ -54,6 +55,7 @@ func TestPutIntoDeletedRange(t *testing.T) {
 // What is deleted and created again at one revision survives a compaction there,
 // and a crash behind that (22376).
 func TestDeleteAndCreateAtOneRevision(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	s.Put("b", "old")
 	at := s.Txn(&pb.TxnRequest{Success: []*pb.RequestOp{harness.OpDelete("a", "\x00"), harness.OpPut("b", "new")}}).Header.Revision
@@ -74,6 +76,7 @@ func TestDeleteAndCreateAtOneRevision(t *testing.T) {
 // Comparing what does not exist: every comparison of a value fails, its numbers
 // are zero (19678, 7924).
 func TestCompareMissingKeys(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	for i, v := range []string{"x", "x", "y"} {
 		s.Put(fmt.Sprintf("three/%d", i), v)
@@ -146,6 +149,7 @@ func (s *served) fill(prefix string, n int) {
 
 // The count is that of all keys, whatever the limit cuts off (13056).
 func TestLimitMoreCount(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	const n = 1842
 	s.fill("/registry/x/", n)
@@ -184,6 +188,7 @@ func TestLimitMoreCount(t *testing.T) {
 // (20745, 6100). Where no order is asked for, etcd sorts what the limit let
 // through and one key more, and so do we.
 func TestSortedRanges(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	for _, kv := range []string{"d=2", "c=4", "b=3", "a=1", "c=5", "c=4", "c=0", "b=2", "b=3", "d=2"} {
 		key, value, _ := strings.Cut(kv, "=")
@@ -229,6 +234,7 @@ func TestSortedRanges(t *testing.T) {
 
 // The zero byte and the empty key (9833, 11319, 5454).
 func TestZeroBytesAndEmptyKeys(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	for _, key := range []string{"b", "a/", "a\x00b", "a", "a\x00", "\x00", "Z"} {
 		s.Put(key, "")
@@ -259,6 +265,7 @@ func TestZeroBytesAndEmptyKeys(t *testing.T) {
 // Requests have a bound, of which the connection survives the breach; answers have
 // none (14997).
 func TestSizeLimits(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	const kib = 1 << 10
 	if _, err := s.KV.Put(s.Bound(), &pb.PutRequest{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), 1434*kib)}); err != nil {
@@ -293,6 +300,7 @@ func TestSizeLimits(t *testing.T) {
 // A key that came and went looks like one that never was; one that went does not
 // look like what it was. A software transaction runs again (7184).
 func TestCompareAfterDelete(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	if s.Get("k") != nil {
 		t.Fatal("k is there")
@@ -333,6 +341,7 @@ func TestCompareAfterDelete(t *testing.T) {
 // Compactions twice, backwards and ahead of the store (4907, 21968). A compaction
 // at the revision of the last one is refused, also where nothing was written since.
 func TestCompactions(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	r := s.Revision()
 	for range 7 {
@@ -363,6 +372,7 @@ func TestCompactions(t *testing.T) {
 // of that revision, whatever is written meanwhile, until a compaction ends it
 // (13056).
 func TestPaging(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	const keys, limit = 5000, 500
 	const prefix = "/registry/x/"

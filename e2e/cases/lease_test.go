@@ -76,6 +76,7 @@ func renew(ctx context.Context, c pb.LeaseClient, lease int64) ([]renewal, error
 // or for none: who got a positive answer still has them, and after a negative one
 // there are no positive ones (21389, 14758).
 func TestRenewalRacesWithExpiry(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--heartbeat-interval=20", "--election-timeout=200")
 	const ttl, keys, conns, abreast = 1, 200, 4, 4
 	seed := testenv.Seed(t)
@@ -169,6 +170,7 @@ func TestRenewalRacesWithExpiry(t *testing.T) {
 // What is attached, attached elsewhere, detached and ended is so after a restart
 // (6102, 8185).
 func TestAttachmentsOverRestarts(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	grant := func() int64 { return s.Grant(0, 300) }
 	there := func(when, key string, want bool) {
@@ -207,6 +209,7 @@ func TestAttachmentsOverRestarts(t *testing.T) {
 
 // Lease ids: picked, taken, negative, none (13676, 11935).
 func TestLeaseIDs(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	if id := s.Grant(0, 60); id <= 0 {
 		t.Errorf("picked id %d", id)
@@ -243,6 +246,7 @@ func TestLeaseIDs(t *testing.T) {
 // revision, or one for each shard, that no reader sees half of, and others don't wait
 // for it (9294, kubernetes/kubernetes#96836).
 func TestLeaseWithManyKeys(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--enable-pprof")
 	keys := testenv.Sized(10_000, 50_000)
 	l := s.Grant(0, 3600)
@@ -318,6 +322,7 @@ func TestLeaseWithManyKeys(t *testing.T) {
 
 // Grants and revokes are in the log once (11935). See also TestSnapshotsOfState.
 func TestLeasesAreNotAppliedTwice(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--log-level=info")
 	kept, gone := s.Grant(0, 600), s.Grant(0, 600)
 	s.Revoke(gone)

@@ -68,6 +68,7 @@ func (s *served) locking(ctx context.Context, m *concurrency.Mutex) <-chan error
 // A waiter that wakes up because the one before it died does not own the lock
 // while the holder lives (6408, 16221).
 func TestDeadWaiterHandsNothingOn(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	a, b, c := s.session(s.C), s.session(s.C), s.session(s.C)
 	ma, mb, mc := concurrency.NewMutex(a, "l"), concurrency.NewMutex(b, "l"), concurrency.NewMutex(c, "l")
@@ -88,6 +89,7 @@ func TestDeadWaiterHandsNothingOn(t *testing.T) {
 // Who gives up waiting is gone from the queue, also if the server stood still
 // meanwhile (10111, 18082).
 func TestGivingUpWhileWaiting(t *testing.T) {
+	t.Parallel()
 	for _, frozen := range []bool{false, true} {
 		t.Run(fmt.Sprintf("frozen=%v", frozen), func(t *testing.T) {
 			s := serve(t)
@@ -124,6 +126,7 @@ func TestGivingUpWhileWaiting(t *testing.T) {
 
 // A session that locks twice has the lock at once, by the same key (11364, 7444).
 func TestSessionLocksTwice(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	session := s.session(s.C)
 	first, second := concurrency.NewMutex(session, "l"), concurrency.NewMutex(session, "l")
@@ -138,6 +141,7 @@ func TestSessionLocksTwice(t *testing.T) {
 
 // An election's name may be a prefix of other keys (6278).
 func TestElectionNameIsPrefixOfKeys(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	s.Put("xyz", "")
 	e := concurrency.NewElection(s.session(s.C), "xy")
@@ -152,6 +156,7 @@ func TestElectionNameIsPrefixOfKeys(t *testing.T) {
 // An observer that hears late of two candidates hears of the older one first
 // (18163).
 func TestObserversSeeCandidatesInOrder(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	start := s.Revision() + 1
 	first := concurrency.NewElection(s.session(s.C), "e")
@@ -184,6 +189,7 @@ func TestObserversSeeCandidatesInOrder(t *testing.T) {
 // To resign from a reign that is over changes nothing of the present one (22123,
 // 22124).
 func TestResignLate(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	session := s.session(s.C)
 	e := concurrency.NewElection(session, "e")
@@ -212,6 +218,7 @@ func TestResignLate(t *testing.T) {
 // Who lost the leadership because its key was deleted can campaign again with the
 // same session (11777).
 func TestCampaignAfterDeletedKey(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	session := s.session(s.C)
 	w := s.OpenWatch()
@@ -236,6 +243,7 @@ func TestCampaignAfterDeletedKey(t *testing.T) {
 // which a counter shows that only the holder's fenced transactions change
 // (kragniz/python-etcd3#1107).
 func TestHandOverUnderLoad(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	const clients = 10
 	rounds := testenv.Sized(30, 1000)
@@ -286,6 +294,7 @@ func TestHandOverUnderLoad(t *testing.T) {
 // A lock's tokens rise over crashes, compactions and deletions of the lock's key
 // (11788).
 func TestTokensOnlyGrow(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	m := concurrency.NewMutex(s.session(s.C), "l")
 	last, rounds := int64(0), testenv.Sized(100, 1000)
@@ -317,6 +326,7 @@ func TestTokensOnlyGrow(t *testing.T) {
 // the key's own revision, no answer is older than what it follows, and a watch
 // from there misses nothing (16223, gazette/core#336).
 func TestRevisionContract(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	for i := range 16 {
 		key := fmt.Sprintf("%c/contract", 'a'+i)
@@ -347,6 +357,7 @@ func TestRevisionContract(t *testing.T) {
 
 // The recipes of etcd's Go client.
 func TestRecipes(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	run := func(what string, steps ...func() error) {
 		t.Helper()

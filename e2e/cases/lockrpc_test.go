@@ -59,6 +59,7 @@ func (s *served) lockingRPC(ctx context.Context, name string, lease int64) <-cha
 // A waiter whose own session dies hears it at once, and the one behind it goes on
 // waiting for the holder (19597, 12547; 6408, 16221).
 func TestWaiterHearsOfItsLostSession(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	a, b, c := s.Grant(0, 60), s.Grant(0, 60), s.Grant(0, 60)
 	ctx := s.Bound()
@@ -108,6 +109,7 @@ func TestWaiterHearsOfItsLostSession(t *testing.T) {
 // Users of etcd's recipe and of its Lock call stand in one line: they get the lock in the
 // order of asking, and never two at a time.
 func TestRecipeAndCallStandInOneLine(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	held := concurrency.NewMutex(s.session(s.C), "l")
 	s.lock(held)
@@ -145,6 +147,7 @@ func TestRecipeAndCallStandInOneLine(t *testing.T) {
 // The same session has a lock twice by the same key and token (11364, 7444), and
 // the lock lives on when the call that took it has ended (vitessio/vitess 11794).
 func TestLockCallIsNotTheLock(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	lease := s.Grant(0, 60)
 	ctx, cancel := context.WithCancel(s.Bound())

@@ -26,6 +26,7 @@ import (
 // also after a restart, until it was made smaller and the alarm is disarmed (9992,
 // 17318).
 func TestQuotaReached(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--quota-backend-bytes=16777216")
 	lease := s.Grant(0, 600)
 	value := strings.Repeat("v", 1<<20)
@@ -74,6 +75,7 @@ func TestQuotaReached(t *testing.T) {
 // Revisions never go back, although a compaction leaves nothing of the newest one,
 // and whenever the server is killed meanwhile (17780, 16693).
 func TestRevisionsNeverGoBack(t *testing.T) {
+	t.Parallel()
 	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	s := serve(t)
@@ -121,6 +123,7 @@ func TestRevisionsNeverGoBack(t *testing.T) {
 
 // What monitoring and Kubernetes ask a server (t4db/t4#107).
 func TestVersionAndHealth(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	s.Put("k", "v")
 	fetch := func(path string, into any) {

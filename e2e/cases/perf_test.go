@@ -222,6 +222,7 @@ func TestIdleWatchersAndReconnectStorm(t *testing.T) {
 // stream that is only closed from the client's side for sending goes on to hear of
 // events, as etcd's does, and ends with its connection.
 func TestClosedWatchersFreeEverything(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--enable-pprof")
 	streams := testenv.Sized(1000, 10_000)
 	s.OpenWatch().Stop() // what the first stream allocates for good

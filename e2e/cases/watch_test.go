@@ -53,6 +53,7 @@ func eventsOf(w *harness.WatchStream, id int64, n int) []*mvccpb.Event {
 
 // A delete exactly at the compact revision is still history (18089).
 func TestWatchFromDeleteAtCompaction(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	r := s.Revision()
 	s.Put("k", "1")
@@ -77,6 +78,7 @@ func TestWatchFromDeleteAtCompaction(t *testing.T) {
 // told so: it sees every revision up to some point, and is canceled there if it
 // isn't the last (17529).
 func TestSlowWatchersAreToldOfCompaction(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	watchers, before, after := testenv.Sized(20, 40), testenv.Sized(1500, 20_000), testenv.Sized(100, 1000)
 	w := s.OpenWatch()
@@ -142,6 +144,7 @@ func TestSlowWatchersAreToldOfCompaction(t *testing.T) {
 
 // Progress is also answered on watches that never saw an event (17557).
 func TestProgressOfSilentWatch(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	r := s.Put("a", "1")
 	for _, start := range []int64{r, 0} {
@@ -160,6 +163,7 @@ func TestProgressOfSilentWatch(t *testing.T) {
 // Zero starts now, one at the beginning, and what is negative is refused without
 // harm to others (11496, 20693).
 func TestWatchStarts(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	r := s.Revision()
 	if r != 1 {
@@ -214,6 +218,7 @@ func TestWatchStarts(t *testing.T) {
 // Answers that are too large come in parts, of which all but the last say so
 // (9294).
 func TestFragmentedAnswers(t *testing.T) {
+	t.Parallel()
 	const limit = 2 << 20
 	s := serve(t)
 	conn := s.Connect(grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(limit)))
@@ -307,6 +312,7 @@ func TestFragmentedAnswers(t *testing.T) {
 // The previous value comes with an event even if its history is gone by the time
 // the client reads (10681).
 func TestPrevKVOfSlowWatchAfterCompaction(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	s.Put("x", "1")
 	w := s.OpenWatch()
@@ -347,6 +353,7 @@ func TestPrevKVOfSlowWatchAfterCompaction(t *testing.T) {
 // The answer to a create request comes before that watch's first event, also on
 // a busy stream (zhongwencool/eetcd#52).
 func TestCreatedComesFirst(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	start := s.Put("a/0", "")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -397,6 +404,7 @@ func TestCreatedComesFirst(t *testing.T) {
 
 // The range of everything, an empty one, and one without an end (4697, 9833).
 func TestWatchOddRanges(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	w := s.OpenWatch()
 	w.Create(&createWatch{RangeEnd: []byte{0}})
@@ -427,6 +435,7 @@ func TestWatchOddRanges(t *testing.T) {
 // Many writers at a time: the watcher sees each write once and revisions in order
 // (xline-kv/Xline#677).
 func TestConcurrentWritersAreOrdered(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	const writers = 32
 	each := testenv.Sized(8000, 100_000) / writers
@@ -467,6 +476,7 @@ func TestConcurrentWritersAreOrdered(t *testing.T) {
 // A watch of clientv3 goes on over crashes of the server, with no event lost or
 // doubled (shubhamranjan/dotnet-etcd#310).
 func TestWatchResumesOverCrashes(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -525,6 +535,7 @@ func TestWatchResumesOverCrashes(t *testing.T) {
 // A store that lost its data is another cluster, so that clients with an old watch
 // can tell.
 func TestWipedStoreIsAnotherCluster(t *testing.T) {
+	t.Parallel()
 	s := serve(t)
 	before := s.Read(&pb.RangeRequest{Key: []byte("k")}).Header.ClusterId
 	s.Restart()
@@ -542,6 +553,7 @@ func TestWipedStoreIsAnotherCluster(t *testing.T) {
 // A caught-up watcher survives a compaction; one whose connection was cut may not,
 // but does if it heard of progress (21128).
 func TestCaughtUpWatchSurvivesCompaction(t *testing.T) {
+	t.Parallel()
 	s := serve(t, "--watch-progress-notify-interval=100ms")
 	others := func(n int) {
 		for i := range n {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -16,5 +17,6 @@ func TestMain(m *testing.M) {
 	if addr := os.Getenv(holderEnv); addr != "" {
 		os.Exit(holdLock(addr))
 	}
+	testenv.SetParallel(6)
 	os.Exit(harness.Run(m))
 }

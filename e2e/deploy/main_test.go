@@ -13,10 +13,12 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
 	os.Setenv("KUBECONFIG", os.DevNull) // Helm must never reach the user's own cluster
+	testenv.SetParallel(4)
 	os.Exit(harness.Run(m))
 }
 

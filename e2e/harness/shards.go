@@ -173,7 +173,7 @@ func runAgain(t *testing.T, folder string, env []string, processes int, tests []
 	outs, errs := make([][]byte, processes), make([]error, processes)
 	var running sync.WaitGroup
 	for i, share := range shares {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", "^("+strings.Join(share, "|")+")$")
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.parallel=2", "-test.run", "^("+strings.Join(share, "|")+")$")
 		cmd.Env = slices.Concat(os.Environ(), env, []string{BinaryVariable + "=" + path})
 		running.Go(func() { outs[i], errs[i] = cmd.CombinedOutput() })
 	}

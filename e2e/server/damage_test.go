@@ -192,6 +192,7 @@ func servesAllOrStops(t *testing.T, p *harness.Process, acked map[string]string,
 
 // A crash during a write leaves the fsynced offset from before that write.
 func TestTornWriteIsDiscarded(t *testing.T) {
+	t.Parallel()
 	acked := make(map[string]string)
 	p := harness.NewProcess(t)
 	putKeys(t, p, acked, "k", 20, 100)
@@ -212,6 +213,7 @@ func TestTornWriteIsDiscarded(t *testing.T) {
 }
 
 func TestRecoverFromADamagedLog(t *testing.T) {
+	t.Parallel()
 	flushed := make(map[string]string)
 	p := harness.NewProcess(t)
 	putKeys(t, p, flushed, "flushed", 20, 100)
@@ -248,6 +250,7 @@ func TestRecoverFromADamagedLog(t *testing.T) {
 }
 
 func TestRecoverWithoutSpace(t *testing.T) {
+	t.Parallel()
 	p, small := harness.NewProcess(t), t.TempDir()
 	putKeys(t, p, map[string]string{}, "k", 8, 400_000)
 	succeed(t, p.Terminate())
@@ -262,6 +265,7 @@ func TestRecoverWithoutSpace(t *testing.T) {
 }
 
 func TestRecoverFromAReadOnlyMount(t *testing.T) {
+	t.Parallel()
 	p, mount, acked := harness.NewProcess(t), t.TempDir(), make(map[string]string)
 	putKeys(t, p, acked, "flushed", 20, 100)
 	succeed(t, p.Terminate())
@@ -282,6 +286,7 @@ func TestRecoverFromAReadOnlyMount(t *testing.T) {
 }
 
 func TestDamagedLogOfFormat1IsNotMigrated(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"flipped", "missing"} {
 		p := copyOf(t, releases.Unpack(t, "dc980ad-1node-1shard-killed").DataDir(0))
 		log := newestLog(t, p.Dir, "raft/data/*/*/logdb-0")

@@ -103,6 +103,7 @@ func (w *chain) watch(ctx context.Context, c *clientv3.Client) []string {
 // keys, leases, alarms; revisions go on, nothing is applied twice, and watches
 // resume without a gap.
 func TestKilledServerKeepsWhatItAcknowledged(t *testing.T) {
+	t.Parallel()
 	seed := testenv.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	p := harness.NewProcess(t)
@@ -203,6 +204,7 @@ func TestKilledDuringFirstStart(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
+	t.Parallel()
 	p := harness.NewProcess(t)
 	second := &harness.Process{T: t, Dir: p.Dir, Addr: harness.FreeAddr(t)}
 	if code, out := second.RunToEnd(); code != 1 || !strings.Contains(out, "in use") || strings.Count(out, "\n") != 1 {

@@ -14,6 +14,7 @@ import (
 
 // A node starts under any host name, as containers give it, and has its data.
 func TestHostNameChanges(t *testing.T) {
+	t.Parallel()
 	s := harness.Serve(t)
 	s.Put("k", "v")
 	rev := s.Revision()

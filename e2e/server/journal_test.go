@@ -118,6 +118,7 @@ func hashAtRevision(t *testing.T, s *harness.Served, rev int64) uint32 {
 
 // A node that is killed while seals and compactions promote held locks loses none of them, and revives no released one.
 func TestKillDuringPromotion(t *testing.T) {
+	t.Parallel()
 	s, c := harness.Serve(t), &churn{tokens: make(map[string]int64)}
 	for round := range 3 {
 		rev, want := c.kill(t, s, round)

@@ -40,6 +40,7 @@ func lockSeries(t *testing.T, addr string) map[string]float64 {
 
 // Every outcome of an acquire and every way to end a hold moves exactly its own metrics.
 func TestLockMetrics(t *testing.T) {
+	t.Parallel()
 	s := harness.Serve(t, "--initial-splits=m")
 	locks := latchkeyv1.NewLocksClient(s.Conn)
 	ok := func(_ any, err error) { t.Helper(); harness.Must(t, 0, err) }
@@ -127,6 +128,7 @@ func TestLockMetrics(t *testing.T) {
 
 // A split replays the history of a queue entry into the new shard, which must not end the hold's timing.
 func TestSplitEndsNoHold(t *testing.T) {
+	t.Parallel()
 	s := harness.Serve(t)
 	for range 2 { // reentry rewrites the entry
 		_, err := latchkeyv1.NewLocksClient(s.Conn).Acquire(s.Bound(), &latchkeyv1.AcquireRequest{LockKey: "left", ClientId: "a", LeaseTimeMs: 600_000})

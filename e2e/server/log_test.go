@@ -18,6 +18,7 @@ const noSlowRequests = "--warning-unary-request-duration=1h"
 // A server tells at the default level who starts, which version, where it serves and
 // what happens to the cluster, in a few lines.
 func TestLogTellsWhatHappens(t *testing.T) {
+	t.Parallel()
 	p := harness.NewProcess(t, noSlowRequests)
 	c := p.Client()
 	defer c.Close()

@@ -20,6 +20,7 @@ import (
 
 // A node joins a restored cluster that has a token, with nothing but what etcdctl prints.
 func TestJoinWithWhatMemberAddPrints(t *testing.T) {
+	t.Parallel()
 	tools, err := harness.Etcdctl()
 	succeed(t, err)
 	for _, scheme := range []string{"http://", "https://"} {
@@ -57,6 +58,7 @@ func TestJoinWithWhatMemberAddPrints(t *testing.T) {
 }
 
 func TestSoleMemberAcceptsUnsafeFlags(t *testing.T) {
+	t.Parallel()
 	p := unstarted(t, "--force-new-cluster", "--unsafe-no-fsync")
 	p.Start()
 	p.Restart()
@@ -69,6 +71,7 @@ func TestSoleMemberAcceptsUnsafeFlags(t *testing.T) {
 }
 
 func TestRejectedPeerCertificateIsLogged(t *testing.T) {
+	t.Parallel()
 	addr, logFile := harness.FreeAddr(t), filepath.Join(t.TempDir(), "log")
 	own, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{addr}, 1)
 	succeed(t, err)

@@ -45,6 +45,7 @@ func records(t *testing.T, p *harness.Process, message string) (found []map[stri
 }
 
 func TestAuditLog(t *testing.T) {
+	t.Parallel()
 	s := harness.Serve(t, "--log-format=json", "--bcrypt-cost=4")
 	_, err := s.C.RoleAdd(s.Bound(), "root")
 	harness.Must(t, 0, err)
@@ -90,6 +91,7 @@ func TestAuditLog(t *testing.T) {
 
 // With a threshold of a nanosecond, every request is slow.
 func TestSlowRequestLog(t *testing.T) {
+	t.Parallel()
 	s := harness.Serve(t, "--log-format=json", "--warning-unary-request-duration=1ns")
 	time.Sleep(time.Second) // the requests that awaited the start count against the rate limit
 	postJSON(s.Bound(), t, "http://"+s.Addr+"/api/v1/locks/acquire", `{"lock_key":"waits","lease_time_ms":60000,"block_time_ms":1}`)

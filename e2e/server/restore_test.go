@@ -86,6 +86,7 @@ func restoredRevision(t *testing.T, addr string) int64 {
 }
 
 func TestDirectoryOverridesInitialFlags(t *testing.T) {
+	t.Parallel()
 	p := unstarted(t)
 	restoreInto(t, p)
 	for _, p.Args = range [][]string{
@@ -101,6 +102,7 @@ func TestDirectoryOverridesInitialFlags(t *testing.T) {
 
 // The previous release replaced a restored node.json when it was started as an existing member.
 func TestOrphanedBackupIsNotIgnored(t *testing.T) {
+	t.Parallel()
 	p := unstarted(t)
 	restoreInto(t, p)
 	succeed(t, os.WriteFile(filepath.Join(p.Dir, "node.json"), []byte(`{"format":3,"instance":"i","joining":true}`), 0o600))
@@ -110,6 +112,7 @@ func TestOrphanedBackupIsNotIgnored(t *testing.T) {
 }
 
 func TestRestoreOnFreshVolume(t *testing.T) {
+	t.Parallel()
 	p := unstarted(t, "--log-level=WARN")
 	succeed(t, os.Mkdir(filepath.Join(p.Dir, "lost+found"), 0o700))
 	if out := restoreInto(t, p, "--wal-dir=wal", "-w", "table", "--bump-revision=0"); !strings.Contains(out, "authentication is OFF") {
@@ -123,6 +126,7 @@ func TestRestoreOnFreshVolume(t *testing.T) {
 
 // Each restore of one backup starts above every revision of the restores before it.
 func TestRestoreNeverRepeatsRevisions(t *testing.T) {
+	t.Parallel()
 	file, highest := smallBackup(t), int64(1_000_000) // the lost cluster went on after the backup
 	for _, splits := range []string{"", "g,t", ""} {
 		ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
@@ -155,6 +159,7 @@ func TestRestoreNeverRepeatsRevisions(t *testing.T) {
 
 // Kills and power cuts interrupt the first starts of a restored node, and then those of its learner.
 func TestCrashesDuringRestoreAndJoin(t *testing.T) {
+	t.Parallel()
 	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	for round := range testenv.Sized(3, 30) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {
@@ -187,6 +192,7 @@ func TestCrashesDuringRestoreAndJoin(t *testing.T) {
 
 // Nodes that were restored without --initial-cluster are separate clusters, and each would grant the same lock.
 func TestRestoreOfOtherMembersIsReported(t *testing.T) {
+	t.Parallel()
 	self := "http://" + harness.FreeAddr(t)
 	p := unstarted(t, "--listen-peer-urls", self, "--initial-advertise-peer-urls", self, "--initial-cluster=default="+self+",other=http://127.0.0.1:1")
 	restoreInto(t, p)

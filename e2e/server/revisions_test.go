@@ -22,6 +22,7 @@ import (
 // A sharded cluster at 40,000 lock operations per second must not overtake the clock from which a restore
 // takes its first revision. Discarded revisions count too.
 func TestRevisionsPerLockOperation(t *testing.T) {
+	t.Parallel()
 	const (
 		operationsPerSecond = 40_000
 		clients, cycles     = 32, 20
@@ -76,6 +77,7 @@ func throughLua(rev int64) string { return fmt.Sprintf("%.14g", float64(rev)) }
 
 // A client that writes numbers with 14 digits can compare and swap on a restored cluster.
 func TestRestoredRevisionsSurviveLua(t *testing.T) {
+	t.Parallel()
 	p := unstarted(t)
 	restoreInto(t, p)
 	p.Start()

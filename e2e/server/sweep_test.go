@@ -13,6 +13,7 @@ import (
 
 // A node that is killed during a physical compaction finishes it after the restart, and revives no deleted key.
 func TestKillDuringSweep(t *testing.T) {
+	t.Parallel()
 	// Long keys make the sweep commit many batches, and flush some of them before the kill.
 	const rounds, perRound, keyLen = 200, 100, 2000
 	s := harness.Serve(t)

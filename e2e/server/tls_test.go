@@ -24,6 +24,7 @@ import (
 
 // A server with --auto-tls serves etcd's client and HTTP on https and unixs URLs.
 func TestAutoTLS(t *testing.T) {
+	t.Parallel()
 	bin, err := harness.Server()
 	if err != nil {
 		t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -29,6 +28,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/command"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/test/releases"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
 // firstRelease has no lock API. Its directories are of format 1, which a node migrates at its first start.
@@ -36,9 +36,7 @@ const firstRelease = "dc980ad"
 
 func TestMain(m *testing.M) {
 	// The clusters mostly wait for elections.
-	if err := flag.Set("test.parallel", "4"); err != nil {
-		panic(err)
-	}
+	testenv.SetParallel(4)
 	m.Run()
 }
 

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
 // SeedVariable is the environment variable that overrides the seed of every randomized test.
@@ -49,6 +51,14 @@ func Sized[T any](small, full T) T {
 		return full
 	}
 	return small
+}
+
+// SetParallel lets n parallel tests run at once, instead of one per processor, which suits tests that mostly wait.
+// Call it from TestMain. An explicit -parallel flag takes precedence.
+func SetParallel(n int) {
+	if err := flag.Set("test.parallel", strconv.Itoa(n)); err != nil {
+		invariant.Violated("SetParallel was called outside a test binary: %v", err)
+	}
 }
 
 var configureRapid sync.Once
