@@ -2,6 +2,8 @@ module github.com/latchkey-db/latchkey/tools
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool (
 	go.etcd.io/etcd/etcdctl/v3
 	go.etcd.io/etcd/etcdutl/v3
