@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
 	"sync"
@@ -59,47 +57,6 @@ func TestLimitOneOfHugePrefix(t *testing.T) {
 	if n := s.Count("huge/"); n != int64(keys-1) {
 		t.Errorf("count %d, want %d", n, keys-1)
 	}
-}
-
-// profileNumber reads a number from one of the server's profiles.
-func (s *served) profileNumber(path, pattern string) int64 {
-	s.T.Helper()
-	r, err := http.Get("http://" + s.Addr + "/debug/pprof/" + path)
-	if err != nil {
-		s.T.Fatal(err)
-	}
-	defer r.Body.Close()
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		s.T.Fatal(err)
-	}
-	m := regexp.MustCompile(pattern).FindSubmatch(body)
-	if m == nil {
-		s.T.Fatalf("%s: no %s", path, pattern)
-	}
-	n, err := strconv.ParseInt(string(m[1]), 10, 64)
-	if err != nil {
-		s.T.Fatal(err)
-	}
-	return n
-}
-
-func (s *served) goroutines() int64 {
-	s.T.Helper()
-	return s.profileNumber("goroutine?debug=1", `goroutine profile: total (\d+)`)
-}
-
-// heap returns the bytes that live on the heap after a collection.
-func (s *served) heap() int64 {
-	s.T.Helper()
-	s.profileNumber("heap?debug=1&gc=1", `# HeapAlloc = (\d+)`)
-	return s.profileNumber("heap?debug=1&gc=1", `# HeapAlloc = (\d+)`)
-}
-
-// allocations returns the number of objects that the server has allocated since it started.
-func (s *served) allocations() int64 {
-	s.T.Helper()
-	return s.profileNumber("heap?debug=1", `# Mallocs = (\d+)`)
 }
 
 // comesDown waits until a number is at most some level.
