@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 )
 
 // Build builds a package of the module in a folder, which lies below the root of this
@@ -17,7 +19,7 @@ func Build(ctx context.Context, dir, name, module, pkg string) (binary string, e
 		return "", fmt.Errorf("find the module: %w", err)
 	}
 	binary = filepath.Join(dir, name)
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", binary, pkg)
+	cmd := releasebuild.Command(ctx, binary, pkg)
 	cmd.Dir = filepath.Join(strings.TrimSpace(string(root)), module)
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w: %s", name, err, text)
