@@ -21,9 +21,13 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-func TestMain(m *testing.M) { harness.Run(m) }
+func TestMain(m *testing.M) {
+	testenv.SetParallel(5)
+	harness.Run(m)
+}
 
 // testNode is a server process behind a proxy. Importing the server would add its modules to every application's go.sum.
 type testNode struct {

@@ -80,11 +80,13 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>${surefire.version}</version>
         <configuration>
+          <!-- The tests mostly wait. -->
+          <forkCount>2</forkCount>
           <!-- With fewer than two threads, CompletableFuture avoids the common pool that a test blocks. -->
           <!-- The tests define their host names in a file. -->
           <argLine>
             -Djava.util.concurrent.ForkJoinPool.common.parallelism=2
-            -Djdk.net.hosts.file=target/hosts -Dsun.net.inetaddr.ttl=0
+            -Djdk.net.hosts.file=target/hosts${surefire.forkNumber} -Dsun.net.inetaddr.ttl=0
           </argLine>
           <!-- Surefire 2 lacks useModulePath. It uses the class path if this directory has no module descriptor. -->
           <classesDirectory>${project.build.testOutputDirectory}</classesDirectory>

@@ -18,6 +18,7 @@ import (
 
 // The curl lines of README.md and docs/lock-api.md about locks are answered as it says there.
 func TestLockDocs(t *testing.T) {
+	t.Parallel()
 	for file, least := range map[string]int{"README.md": 2, "docs/lock-api.md": 15} {
 		t.Run(file, func(t *testing.T) {
 			text, err := os.ReadFile("../../" + file)

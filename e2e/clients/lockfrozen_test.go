@@ -56,6 +56,7 @@ func (c *freezable) start(args ...string) *background {
 }
 
 func TestFrozenNodeKeepsSessions(t *testing.T) {
+	t.Parallel()
 	for _, name := range testenv.Sized([]string{"leader with auth"}, []string{"follower", "leader", "leader with auth"}) {
 		t.Run(name, func(t *testing.T) {
 			c, ctx := newFreezable(t, name != "follower"), t.Context()
@@ -138,6 +139,7 @@ func TestFrozenNodeLockCommand(t *testing.T) {
 }
 
 func TestLocksWatchFailsOver(t *testing.T) {
+	t.Parallel()
 	for name, fail := range map[string]func(*faults.Node) error{"frozen": (*faults.Node).Freeze, "killed": (*faults.Node).Kill} {
 		t.Run(name, func(t *testing.T) {
 			c := newFreezable(t, false)

@@ -58,6 +58,7 @@ func TestJoiningARestoredCluster(t *testing.T) {
 // A node joins over TLS between nodes: with certificates that each makes for itself, and with those of an authority that
 // all must show.
 func TestJoiningOverTLS(t *testing.T) {
+	t.Parallel()
 	cert, key := selfSigned(t)
 	for name, args := range map[string][]string{
 		"made by nodes": {"--peer-auto-tls"},

@@ -19,6 +19,7 @@ import (
 // A partition leaves half of the nodes with one replica of a shard. To them the shard seems down, but the other half
 // serves it. The keepalive stream must end, or a client would stay and lose its leases on that shard.
 func TestKeepAliveStreamEndsAtANodeThatLacksAShard(t *testing.T) {
+	t.Parallel()
 	c := layNodes(t, 2, require(t, "isolate"), faults.Options{Nodes: 6, Args: []string{"--replication-factor", "3"}})
 	c.must(c.Start(c.bound()))
 	c.awaitFactor(3)

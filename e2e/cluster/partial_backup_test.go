@@ -101,6 +101,7 @@ func TestBackupAndRecoveryWithAFactor(t *testing.T) {
 // While one copyset has no quorum, the status names its shard, and a backup fails instead of hanging in the
 // client's retries.
 func TestBackupWhileACopysetIsDown(t *testing.T) {
+	t.Parallel()
 	c := layNodes(t, 2, nil, faults.Options{Nodes: 6, Args: []string{"--replication-factor", "3"}})
 	c.must(c.Start(c.bound()))
 	c.awaitFactor(3)

@@ -122,6 +122,7 @@ func TestScheduledBackupsToS3(t *testing.T) {
 
 // Another node takes over the schedule, despite an empty upload. A new cluster with a hold is not held back.
 func TestScheduledBackupsOutliveTheLeader(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	c := layNodes(t, 1, nil, faults.Options{Nodes: 3, Args: []string{"--backup-url", dir, "--backup-interval=1s", "--backup-keep=2", "--hold-cluster-version"}})
 	c.must(c.Start(c.bound()))

@@ -73,6 +73,7 @@ func TestSystemVoters(t *testing.T) {
 
 // Simple tokens exist only in memory, and a demotion restarts the replica that received them.
 func TestTokenSurvivesADemotion(t *testing.T) {
+	t.Parallel()
 	c := layNodes(t, 1, nil, faults.Options{Nodes: 4, Args: []string{"--replication-factor", "3"}})
 	c.must(c.Start(c.bound()))
 	_, err := c.clients[0].UserAdd(c.bound(), "root", "secret")

@@ -75,6 +75,7 @@ type scenario struct {
 // TestContract runs the languages one after the other, and all scenarios of a language concurrently. The long
 // waits behind the documented nginx configuration run meanwhile.
 func TestContract(t *testing.T) {
+	t.Parallel()
 	// With several shards, a session's lease is often on another shard than its lock.
 	shared := startCluster(t, "--initial-splits", faults.Splits(testenv.Sized(2, 4)))
 	var recipe sync.WaitGroup

@@ -41,6 +41,9 @@ type jobHosts struct {
 
 // TestScheduledJobRunsOncePerTick strikes the host that has just run the job, or a node. It lasts ten minutes in the soak tier.
 func TestScheduledJobRunsOncePerTick(t *testing.T) {
+	if !testenv.Soak {
+		t.Parallel() // it ends before TestContract starts the JVMs that saturate the machine
+	}
 	h := &jobHosts{ran: make(chan int), tokens: make(map[int64][]int64), runs: make(map[string]int)}
 	h.env = &env{T: t, name: "job", cluster: startCluster(t, "--initial-splits", faults.Splits(2))}
 	h.connect(3)

@@ -43,11 +43,13 @@ var (
 // kinds with and without rights, on a real etcd and on Latchkey and compares all
 // that they answer.
 func TestAuthDifferential(t *testing.T) {
+	t.Parallel()
 	runAuthDifferential(t, func() *layout { return layoutOf(t, 1) })
 }
 
 // TestAuthDifferentialShards is TestAuthDifferential with several shards.
 func TestAuthDifferentialShards(t *testing.T) {
+	t.Parallel()
 	runAuthDifferential(t, func() *layout { return layoutOf(t, defaultShards) })
 }
 

@@ -18,6 +18,7 @@ import (
 
 // TestDifferentialGateway sends all requests to a node that holds no shard.
 func TestDifferentialGateway(t *testing.T) {
+	t.Parallel()
 	for _, shards := range []int{1, defaultShards} {
 		t.Run(fmt.Sprint(shards), func(t *testing.T) {
 			t.Parallel()
@@ -30,6 +31,7 @@ func TestDifferentialGateway(t *testing.T) {
 
 // TestAuthDifferentialGateway is TestAuthDifferential through a node that holds no shard.
 func TestAuthDifferentialGateway(t *testing.T) {
+	t.Parallel()
 	for _, shards := range testenv.Sized([]int{defaultShards}, []int{1, defaultShards}) {
 		t.Run(fmt.Sprint(shards), func(t *testing.T) {
 			t.Parallel()

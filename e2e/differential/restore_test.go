@@ -37,6 +37,7 @@ const (
 // with four: each key with all its numbers, leases that end and leases that are kept, users with their
 // passwords and rights, and tokens that go on growing.
 func TestRestoreSnapshotOfEtcd(t *testing.T) {
+	t.Parallel()
 	etcd := startEtcd(t, "etcd")
 	was, path := savedOfEtcd(t, etcd, shortTTL)
 	for _, nodes := range []int{1, 3} {

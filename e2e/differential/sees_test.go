@@ -319,6 +319,7 @@ func (a *audience) FailNow() { runtime.Goexit() }
 // TestDifferentialSees runs etcd against an etcd whose answers are falsified in
 // one place: each such lie must be reported.
 func TestDifferentialSees(t *testing.T) {
+	t.Parallel()
 	var told []lie
 	for _, l := range lies {
 		if !l.alone {
@@ -331,6 +332,7 @@ func TestDifferentialSees(t *testing.T) {
 // TestDifferentialSeesShards runs etcd against a Latchkey of several shards whose
 // answers are falsified.
 func TestDifferentialSeesShards(t *testing.T) {
+	t.Parallel()
 	var told []lie
 	for _, l := range lies {
 		if l.shards || l.alone {

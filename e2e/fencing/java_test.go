@@ -14,6 +14,7 @@ import (
 // A JVM is paused beyond its TTL between checking its grant and writing. PostgreSQL rejects the write, and
 // the client reports the loss. Without the token, the same write overwrites the next holder's.
 func TestPausedJVM(t *testing.T) {
+	t.Parallel()
 	java, err := harness.Java("io.latchkey.FencingWorker", "/usr/share/java/postgresql.jar")
 	if err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 // A holder of a lock is stopped for longer than its lease, and wakes with a write in hand,
 // behind one of the next holder. The token keeps the write out, and nothing else does.
 func TestPausedHolder(t *testing.T) {
+	t.Parallel()
 	program := filepath.Join(t.TempDir(), "writer")
 	if out, err := exec.Command("go", "build", "-o", program, "./writer").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -75,6 +75,7 @@ func throughPGX(t *testing.T, dsn string) transaction {
 type fenced func(x *transaction, t fence.Token) error
 
 func TestPostgres(t *testing.T) {
+	t.Parallel()
 	dsn := postgres(t)
 	db, err := sql.Open("pgx", dsn)
 	if err != nil {

@@ -26,6 +26,7 @@ func (m *machine) relocate(t *testing.T) (url string) {
 
 // This follows "Change all addresses" in docs/membership.md.
 func TestChangeAllAddresses(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, "--initial-splits=m")
 	c.start(c.machines...)
 	c.put("a", "before")

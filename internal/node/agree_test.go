@@ -53,6 +53,7 @@ func (c *cluster) addUser(name string) {
 // A node whose log or state is an older copy, or gone, has everything again or refuses to
 // start; the others go on (O11).
 func TestOldCopies(t *testing.T) {
+	t.Parallel()
 	for _, splits := range []string{"", "g,n,t"} {
 		t.Run("splits="+splits, func(t *testing.T) {
 			t.Parallel()

@@ -81,6 +81,7 @@ func TestProbesBeforeTheFirstQuorum(t *testing.T) {
 // A token ends with the processes that knew it. One that was made while a node was away does
 // not come alive there when the node, which serves early, hears of it at last.
 func TestTokensOfBeforeAnEarlyStart(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.machines...)
 	left := c.machines[0]

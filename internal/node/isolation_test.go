@@ -44,6 +44,7 @@ func (m *machine) awaitReady(t *testing.T) {
 }
 
 func TestNodesStayReadyWhileAnotherCopysetIsDown(t *testing.T) {
+	t.Parallel()
 	c, first, second := startCopysets(t)
 	// first[2] then holds both the dead shard and the healthy one, and second[0] holds neither.
 	c.moveShard(shardmap.FirstDataShard+1, second[0].idOf(), first[2].idOf())
@@ -73,6 +74,7 @@ func TestReadyNodeHasCaughtUpOnEveryShard(t *testing.T) {
 }
 
 func TestLockRenewalNeedsOnlyItsShard(t *testing.T) {
+	t.Parallel()
 	c, first, second := startCopysets(t)
 	grant := userAt(t, second...).post(200, "locks/acquire", `{"lock_key":"z","client_id":"a","lease_time_ms":60000}`)
 	c.stop(first[0], first[1], second[0]) // the system shard loses its quorum
@@ -86,6 +88,7 @@ func TestLockRenewalNeedsOnlyItsShard(t *testing.T) {
 }
 
 func TestErrorsAndLogsNameADeadShard(t *testing.T) {
+	t.Parallel()
 	c, first, second := startCopysets(t)
 	c.stop(first[:2]...)
 	var asking sync.WaitGroup
@@ -105,6 +108,7 @@ func TestErrorsAndLogsNameADeadShard(t *testing.T) {
 }
 
 func TestDefaultCompactionPassesADeadShard(t *testing.T) {
+	t.Parallel()
 	c, first, second := startCopysets(t, "--quota-backend-bytes=200000")
 	c.stop(first[:2]...)
 	value := make([]byte, 10000)

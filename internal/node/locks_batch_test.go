@@ -176,6 +176,7 @@ func compareTwins(ctx context.Context, t *testing.T, m *machine, seed uint64, ro
 }
 
 func TestBatchesEqualSingleCalls(t *testing.T) {
+	t.Parallel()
 	for name, flags := range map[string][]string{"one shard": nil, "two shards": {"--initial-splits=m"}} {
 		t.Run(name, func(t *testing.T) {
 			c, ctx := newCluster(t, 2, append(flags, "--bcrypt-cost=4")...), t.Context() // a leader and a follower

@@ -25,6 +25,7 @@ const soon = 20 * time.Second
 // Of two clients that wait for each other, in calls to different nodes and for locks of different
 // shards, the younger one's call fails with who waits for what; the other goes on.
 func TestDeadlockOverNodes(t *testing.T) {
+	t.Parallel()
 	for _, l := range lockLayouts() {
 		t.Run(fmt.Sprintf("nodes=%d,splits=%s", l.nodes, l.splits), func(t *testing.T) {
 			t.Parallel() // most of the time it waits
@@ -156,6 +157,7 @@ func (u *lockUser) at(node int) string {
 // Who has no right to a lock learns neither its name nor whose it is, and its clients are
 // protected like all others: the calls of users who know nothing of each other may be in one deadlock.
 func TestDeadlockRights(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, "--initial-splits", "g,n,t")
 	c.start(c.machines...)
 	u := &lockUser{T: t, c: c}

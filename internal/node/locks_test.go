@@ -143,6 +143,7 @@ func lockLayouts() []lockLayout {
 // Every call of the lock API has its good and its bad answers on whichever node, over one shard
 // and several.
 func TestLocksOverHTTP(t *testing.T) {
+	t.Parallel()
 	for _, l := range lockLayouts() {
 		t.Run(fmt.Sprintf("nodes=%d,splits=%s", l.nodes, l.splits), func(t *testing.T) {
 			t.Parallel() // most of the time it waits for leases to end
@@ -379,6 +380,7 @@ func TestLocksWithoutAMajority(t *testing.T) {
 
 // Users have the rights to the keys under a lock's name that their roles have.
 func TestLockRights(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.start(c.machines...)
 	u := &lockUser{T: t, c: c}
@@ -456,6 +458,7 @@ func TestLockRights(t *testing.T) {
 
 // The gRPC form has the same answers, tells positions, and ends its streams with the server.
 func TestLocksOverGRPC(t *testing.T) {
+	t.Parallel()
 	for _, l := range lockLayouts() {
 		t.Run(fmt.Sprintf("nodes=%d,splits=%s", l.nodes, l.splits), func(t *testing.T) {
 			c := newCluster(t, l.nodes, "--initial-splits", l.splits)

@@ -10,6 +10,7 @@ import (
 
 // etcd's lock recipes are plain writes, which do not start the default compaction.
 func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
+	t.Parallel()
 	for _, retention := range [][]string{nil, {"--auto-compaction-retention=1h"}} {
 		c := newCluster(t, 1, append(retention, "--quota-backend-bytes=200000", "--compact-near-quota")...)
 		c.start(c.machines...)

@@ -168,6 +168,7 @@ func (c *cluster) level() {
 // What a cluster acknowledged is recovered from the directory of each of its nodes alone, if all had it when they
 // stopped, and from all together.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	for _, flags := range [][]string{nil, {recoverSplits}} {
 		t.Run(fmt.Sprint(flags), func(t *testing.T) {
 			t.Parallel() // most of the time it waits

@@ -34,6 +34,7 @@ func TestAQuotaNeedsTheClusterVersion(t *testing.T) {
 
 // Each shard has one replica, so two of the three gateways measure it remotely.
 func TestAQuotaSurvivesReshardsRestartsAndRestores(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, "--replication-factor=1")
 	c.startPaused()
 	first := c.machines[0].node

@@ -16,6 +16,7 @@ func (m *machine) placementWarnings(t *testing.T) string {
 }
 
 func TestNewClusterIsPlacedByZone(t *testing.T) {
+	t.Parallel()
 	for _, state := range []string{"new", "auto"} {
 		t.Run(state, func(t *testing.T) {
 			c := newCluster(t, 6, "--replication-factor=3", "--initial-splits=g,m,t", "--initial-cluster-token=zones", "--initial-cluster-state="+state)
@@ -38,6 +39,7 @@ func TestNewClusterIsPlacedByZone(t *testing.T) {
 }
 
 func TestPlacementStatusWarnsOfZonesAndQuorum(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 4, "--replication-factor=3")
 	for i, m := range c.machines {
 		m.flags = append(m.flags, "--zone="+"abca"[i:i+1])
