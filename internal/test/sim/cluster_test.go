@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -23,6 +24,7 @@ import (
 // that they have no disk usage.
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler))
+	testenv.CollectLess()
 	m.Run()
 }
 
