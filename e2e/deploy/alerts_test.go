@@ -18,6 +18,7 @@ import (
 
 // Prometheus follows real nodes through a disaster. A pending alert counts, because promtool tests the delays.
 func TestAlertsOfADisaster(t *testing.T) {
+	t.Parallel()
 	n, backups := newNetwork(t, "n1", "n2", "n3"), t.TempDir()
 	running, volumes := make(map[string]*process), make(map[string]string)
 	start := func(name string, flags ...string) {

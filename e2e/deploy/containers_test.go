@@ -110,6 +110,7 @@ func TestDockerfile(t *testing.T) {
 
 // The services form a cluster, pass their health checks and serve on their published ports.
 func TestCompose(t *testing.T) {
+	t.Parallel()
 	var project struct {
 		Services map[string]struct {
 			Command     []string

@@ -103,7 +103,8 @@ func awaitS3Backup(t *testing.T, url string) {
 
 // With TLS, authentication and S3, a release under lock load returns by itself from a damaged pod and from the loss of all volumes.
 func TestDisasters(t *testing.T) {
-	url := "s3://backups/locks?endpoint=" + seaweedfs.Start(t)
+	t.Parallel()
+	url := "s3://backups/locks?endpoint=" + seaweedfs.Serve(t)
 	r := newRelease(t, fmt.Sprintf("tls.secret=certificates,extraArgs={--initial-splits=m,--replication-factor=3},"+
 		"backup.url=%s,backup.secret=s3,backup.interval=3s,backup.autoRestore=true,backup.restoreGrace=%v", url, disasterTTL))
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }

@@ -93,6 +93,7 @@ func enableAuth(t *testing.T, etcd *clientv3.Client) {
 
 // The pods and the hook work with client certificates and authentication.
 func TestHelmTLS(t *testing.T) {
+	t.Parallel()
 	r := newRelease(t, "tls.secret=certificates,tls.clientCertAuth=true,antiAffinity=preferred,auth.secret=root")
 	cert, key, config := r.certify()
 	r.startAll()

@@ -95,6 +95,7 @@ func (r *release) changeToken(values string) {
 
 // Under lock load, a release grows, shrinks, loses a volume, repairs a pod, changes its token and is restored from a scheduled backup.
 func TestHelmLifecycle(t *testing.T) {
+	t.Parallel()
 	r := newRelease(t, "replicas=1,extraArgs={--initial-splits=m},backup.claim=backups,backup.interval=2s")
 	r.startAll()
 	l := &load{podRunner: r.podRunner}
@@ -148,6 +149,7 @@ const restoreRecovered = ",replicas=1,backup.url=,backup.claim=latchkey-recovere
 
 // A release recovers from its last volume, after a change of its token. Each token ends in a newline, as a Secret from a file does.
 func TestHelmRecover(t *testing.T) {
+	t.Parallel()
 	r := newRelease(t, "tokenSecret=own,holdClusterVersion=true,backup.claim=backups,extraArgs={--initial-splits=m,--replication-factor=3}")
 	r.objects["Secret/own"] = object{Data: map[string]string{"token": base64.StdEncoding.EncodeToString([]byte("secret\n"))}}
 	r.startAll()

@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	os.Setenv("KUBECONFIG", os.DevNull) // Helm must never reach the user's own cluster
-	testenv.SetParallel(4)
+	testenv.SetParallel(3)
 	os.Exit(harness.Run(m))
 }
 

@@ -72,6 +72,7 @@ func queries(t *testing.T) (all []string) {
 
 // A Prometheus with the configuration from docs/monitoring.md has a number for every query.
 func TestDashboard(t *testing.T) {
+	t.Parallel()
 	bin, err := harness.Server()
 	must(t, err)
 	cluster, err := faults.New(faults.Options{Binary: bin, Nodes: 3, Dir: t.TempDir(), Args: []string{"--initial-splits=m", "--backup-url", t.TempDir()}})

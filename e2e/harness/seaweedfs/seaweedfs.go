@@ -22,12 +22,18 @@ const (
 	Secret = "s3-secret-of-the-test"
 )
 
-// Start starts an S3 service on loopback with the bucket "backups", and puts its credentials into the environment.
+// Start is Serve, and also puts the credentials into the environment. A parallel test cannot call it.
 func Start(t *testing.T) (endpoint string) {
 	t.Helper()
 	t.Setenv("AWS_ACCESS_KEY_ID", Key)
 	t.Setenv("AWS_SECRET_ACCESS_KEY", Secret)
 	t.Setenv("AWS_SESSION_TOKEN", "")
+	return Serve(t)
+}
+
+// Serve starts an S3 service on loopback with the bucket "backups".
+func Serve(t *testing.T) (endpoint string) {
+	t.Helper()
 	dir, err := harness.Dir("weed")
 	harness.Must(t, dir, err)
 	const users = `{"identities":[{"name":"t","credentials":[{"accessKey":"` + Key + `","secretKey":"` + Secret + `"}],"actions":["Admin"]}]}`
