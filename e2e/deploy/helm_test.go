@@ -116,6 +116,10 @@ func TestHelmTLS(t *testing.T) {
 	must(t, r.upgrade("replicas=2"))
 }
 
+func TestHelmIgnoresUnrelatedValues(t *testing.T) {
+	template(t, "global.a=b,enabled=true,tld=a,ttl=1,clusterName=a,tokenSecretOwner=a,backup.owner=a")
+}
+
 func TestHelmRejectsBadValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"image=":                                   "set image",
@@ -125,6 +129,13 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"image=x,tls.secretName=a":                 "secretName",
 		"image=x,hold-cluster-version=true":        "holdClusterVersion",
 		"image=x,tokensecret=a":                    "tokenSecret",
+		"image=x,holdClusterVerson=true":           "use holdClusterVersion",
+		"image=x,tokenSecert=true":                 "use tokenSecret",
+		"image=x,backup.autoRestor=true":           "use backup.autoRestore",
+		"image=x,compactNearQouta=true":            "use compactNearQuota",
+		"image=x,changeTokens=true":                "use changeToken",
+		"image=x,restoreFron=true":                 "use restoreFrom",
+		"image=x,tsl.secret=true":                  "use tls",
 		"image=x,replicas=0":                       "replicas",
 		"image=x,antiAffinity=none":                "antiAffinity",
 		"image=x,tls.clientCertAuth=true":          "requires tls.secret",

@@ -193,3 +193,26 @@ metadata:
 {{ and (not $extra) (or (not $retention) $inherited) }}
 {{- end -}}
 {{- end -}}
+
+{{- /*
+Fails if a key of .values is within one edit or transposition of .name, ignoring case, "-" and "_".
+Edits do not count for a short name, because they give unrelated words: "tld" is not "tls".
+*/}}
+{{- define "latchkey.rejectMisspelling" -}}
+{{- $name := lower .name -}}
+{{- $near := list $name -}}
+{{- range $i, $letter := splitList "" $name -}}
+{{- $before := substr 0 $i $name -}}
+{{- $after := trimPrefix (print $before $letter) $name -}}
+{{- $next := trunc 1 $after -}}
+{{- $near = append $near (print $before $next $letter (trimPrefix $next $after)) -}}
+{{- if gt (len $name) 4 -}}
+{{- $near = append $near (printf "%s(.?|.%s|%s.)%s" $before $letter $letter $after) -}}
+{{- end -}}
+{{- end -}}
+{{- range $given := keys .values -}}
+{{- if and (ne $given $.name) (regexMatch (printf "^(%s)$" (join "|" $near)) (regexReplaceAll "[-_]" (lower $given) "")) -}}
+{{- fail (printf "unknown value %s%s; use %s%s" $.path $given $.path $.name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -14,13 +14,10 @@
 {{- fail "changeToken requires tokenSecret, the Secret with the new token" }}
 {{- end }}
 {{- /* Helm ignores unknown values, which must not happen to these. */}}
-{{- range $given := keys .Values }}
-{{- range list "holdClusterVersion" "tokenSecret" "changeToken" "clusterState" "tls" }}
-{{- if and (ne $given .) (eq (regexReplaceAll "[-_]" (lower $given) "") (lower .)) }}
-{{- fail (printf "unknown value %s; use %s" $given .) }}
+{{- range list "holdClusterVersion" "tokenSecret" "changeToken" "clusterState" "tls" "compactNearQuota" "autoRepair" "allowEmptyCluster" "restoreFrom" "recoverFrom" }}
+{{- include "latchkey.rejectMisspelling" (dict "values" $.Values "path" "" "name" .) }}
 {{- end }}
-{{- end }}
-{{- end }}
+{{- include "latchkey.rejectMisspelling" (dict "values" (.Values.backup | default dict) "path" "backup." "name" "autoRestore") }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
