@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 // DefaultTTL is the TTL of the sessions that a Client opens by itself, unless Config.TTL or the call sets another.
@@ -26,7 +29,8 @@ type Config struct {
 }
 
 // Dial returns a client with its own connections, which Close closes. It does not wait for the cluster. It uses
-// WithAddressRotation; for other settings, use New.
+// WithAddressRotation and clientv3's default logger, but does not log canceled requests. For another logger or other
+// settings, use New.
 func Dial(config Config) (*Client, error) {
 	ttl := cmp.Or(config.TTL, DefaultTTL)
 	if len(config.Endpoints) == 0 || ttl < MinTTL {
@@ -36,6 +40,12 @@ func Dial(config Config) (*Client, error) {
 	if config.Credentials != nil {
 		settings = WithCredentials(settings, config.Credentials)
 	}
+	log, err := logutil.CreateDefaultZapLogger(clientv3.ClientLogLevel())
+	if err != nil {
+		return nil, fmt.Errorf("client: create logger: %w", err)
+	}
+	// The client routinely cancels requests that it no longer needs.
+	settings.Logger = etcdlog.WithoutCancellations(log.Named("etcd-client"))
 	etcd, err := clientv3.New(settings)
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)

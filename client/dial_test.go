@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,34 @@ func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
 	})
+}
+
+func TestDialLogsFailuresButNotCancellations(t *testing.T) {
+	log, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
+	check(t, err)
+	defer log.Close()
+	config := Config{Endpoints: []string{harness.FreeAddr(t)}}
+	stderr := os.Stderr
+	os.Stderr = log
+	c, err := Dial(config)
+	os.Stderr = stderr
+	check(t, err)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err = c.Etcd().Get(ctx, "a")
+	wantError(t, err, context.Canceled)
+	ctx, cancel = context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	_, err = c.Etcd().Get(ctx, "a")
+	wantError(t, err, context.DeadlineExceeded)
+	check(t, c.Close(t.Context()))
+
+	out, err := os.ReadFile(log.Name())
+	check(t, err)
+	if strings.Contains(string(out), "Canceled") || !strings.Contains(string(out), "DeadlineExceeded") {
+		t.Errorf("want only the timeout in the log:\n%s", out)
+	}
 }
 
 // startTLS starts a node with httptest's certificate, and returns its address and a configuration that trusts it.
