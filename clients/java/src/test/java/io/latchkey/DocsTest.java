@@ -12,6 +12,7 @@ import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
@@ -19,6 +20,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 import java.util.function.LongConsumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -113,8 +115,26 @@ class DocsTest extends WithServer {
             assertEquals(Set.of(leader), Set.copyOf(tokens));
             candidates.stream().filter(Candidate::isLeader).findFirst().orElseThrow().close();
             eventually(() -> tokens.take() > leader);
+            lateHostLeavesTheLockFree(once);
         } finally {
             pool.shutdownNow();
+        }
+    }
+
+    /** A late host's minimum hold would make every host skip the next tick. */
+    private void lateHostLeavesTheLockFree(Method once) throws Exception {
+        String lock = name + "Late";
+        ScheduledExecutorService host = Executors.newSingleThreadScheduledExecutor();
+        try {
+            host.submit(() -> {
+                once.invoke(null, host, client, lock, 2000, failing(token -> { }));
+                Thread.sleep(2600 - System.currentTimeMillis() % 2000); // resumes 600 ms after the tick
+                // This runs after the late tick and before the next one.
+                return host.schedule(() -> client.tryLock(lock, LockOptions.ttl(Duration.ofSeconds(10)), Duration.ZERO),
+                        0, TimeUnit.SECONDS);
+            }).get().get().orElseThrow(() -> new AssertionError("the late host acquired the lock")).close();
+        } finally {
+            host.shutdownNow();
         }
     }
 
