@@ -35,7 +35,11 @@ func TestDirectoriesOfEveryRelease(t *testing.T) {
 	succeed(t, err)
 	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease} {
 		for _, l := range layoutsOf(r) {
-			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) { l.upgrade(t, r.server(t), now) })
+			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) {
+				old := r.server(t) // before Parallel, so that no cluster runs beside the compiler
+				t.Parallel()
+				l.upgrade(t, old, now)
+			})
 		}
 	}
 }
