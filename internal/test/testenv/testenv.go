@@ -6,7 +6,6 @@ import (
 	"flag"
 	"math/rand/v2"
 	"os"
-	"runtime/debug"
 	"strconv"
 	"sync"
 	"testing"
@@ -59,13 +58,6 @@ func Sized[T any](small, full T) T {
 func SetParallel(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(n)); err != nil {
 		invariant.Violated("SetParallel was called outside a test binary: %v", err)
-	}
-}
-
-// CollectLess trades memory for CPU time in a test process. It does nothing in a soak run, whose heaps are large.
-func CollectLess() {
-	if !Soak {
-		debug.SetGCPercent(400)
 	}
 }
 
