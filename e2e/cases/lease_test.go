@@ -259,7 +259,7 @@ func TestLeaseWithManyKeys(t *testing.T) {
 		s.attach(fmt.Sprintf("many/%03d/", i/1000), 1000, l)
 		costs = append(costs, s.allocations()-before)
 	}
-	// Background work only adds to a count, so the minimum is stable. A cost per attached key makes the ratio 11 or more.
+	// Background work only adds to a count, so the minimum is stable.
 	early, late := slices.Min(costs[:len(costs)/2]), slices.Min(costs[len(costs)/2:])
 	if late > 3*early {
 		t.Errorf("1000 keys took %d allocations at first, and %d in the end", early, late)
