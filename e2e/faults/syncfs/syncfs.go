@@ -38,9 +38,7 @@ func Mount(dir, at string) (*FS, error) {
 		return nil, fmt.Errorf("pass on %s: its root is a %T", dir, root)
 	}
 	f := &FS{handles: &handles{open: make(map[fs.FileHandle]struct{})}}
-	f.server, err = fs.Mount(at, &node{LoopbackNode: loopback, fs: f}, &fs.Options{
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: dir, Name: "syncfs"},
-	})
+	f.server, err = mount(at, dir, &node{LoopbackNode: loopback, fs: f})
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", at, err)
 	}

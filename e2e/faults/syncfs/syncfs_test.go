@@ -55,3 +55,17 @@ func TestUnmountLeavesNoFileOpen(t *testing.T) {
 		}
 	}
 }
+
+func TestChildrenDoNotInheritTheConnection(t *testing.T) {
+	f, err := Mount(t.TempDir(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := exec.Command("ls", "-l", "/proc/self/fd").Output()
+	if err != nil || strings.Contains(string(files), "/dev/fuse") {
+		t.Errorf("want a child without /dev/fuse, got the error %v and the files:\n%s", err, files)
+	}
+	if err := f.Unmount(); err != nil {
+		t.Error(err)
+	}
+}
