@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -61,6 +62,10 @@ func NewLocker(c *client.Client, config Config) (*Locker, error) {
 	}
 	if config.Crontab == "" {
 		return l, nil
+	}
+	// The parser panics if no space follows a time zone.
+	if strings.Contains(config.Crontab, "TZ=") && !strings.Contains(config.Crontab, " ") {
+		return nil, fmt.Errorf("%w: Crontab: add a space and a schedule after the time zone in %q", client.ErrOption, config.Crontab)
 	}
 	var err error
 	parser := cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
