@@ -94,8 +94,12 @@ func TestLockerSkipsALateRun(t *testing.T) {
 
 func TestInvalidConfig(t *testing.T) {
 	for _, config := range []Config{
-		{}, {HoldAtLeast: time.Second, MaxDelay: time.Second}, {HoldAtLeast: time.Second, Crontab: "daily"}, {HoldAtLeast: time.Second, Crontab: "@every 5s"},
-		{HoldAtLeast: time.Second, Crontab: "TZ=UTC"}, {HoldAtLeast: time.Second, Crontab: "CRON_TZ=UTC\t@daily"},
+		{},
+		{HoldAtLeast: time.Second, MaxDelay: time.Second},
+		{HoldAtLeast: time.Second, Crontab: "daily"},
+		{HoldAtLeast: time.Second, Crontab: "@every 5s"},
+		{HoldAtLeast: time.Second, Crontab: "TZ=UTC"},
+		{HoldAtLeast: time.Second, Crontab: "CRON_TZ=UTC\t@daily"},
 	} {
 		if _, err := NewLocker(nil, config); !errors.Is(err, client.ErrOption) {
 			t.Errorf("%+v: got %v", config, err)
