@@ -1,9 +1,11 @@
 package faults
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -97,14 +99,11 @@ func (d *Disks) Thaw(node int) error {
 	return command("fsfreeze", "--unfreeze", k.mount)
 }
 
-// Fill takes all space of a node's disk but some.
+// Fill takes the free space of a node's disk, except for leave bytes, which stay free throughout.
 func (d *Disks) Fill(node, leave int) error {
 	mount := d.disks[node].mount
-	spare := filepath.Join(mount, "spare")
 	if leave > 0 {
-		if err := command("fallocate", "-l", fmt.Sprint(leave), spare); err != nil {
-			return err
-		}
+		return fillPartly(mount, leave)
 	}
 	for size := diskSize / 2; size >= 4<<10; size /= 2 {
 		ballast := filepath.Join(mount, fmt.Sprintf("ballast-%d", size))
@@ -115,10 +114,34 @@ func (d *Disks) Fill(node, leave int) error {
 			}
 		}
 	}
-	if leave > 0 {
-		return os.Remove(spare)
-	}
 	return nil
+}
+
+// fillPartly takes half of the excess space at a time, because ext4 briefly counts an extent twice while it allocates it.
+func fillPartly(mount string, leave int) error {
+	const tolerance = 64 << 10
+	for {
+		free, err := freeBytes(mount)
+		if err != nil || free <= leave+tolerance {
+			return err
+		}
+		size := fmt.Sprint((free - leave) / 2)
+		if err := command("fallocate", "-l", size, filepath.Join(mount, "ballast-"+rand.Text())); err != nil {
+			return err
+		}
+	}
+}
+
+// freeBytes returns the free space of a file system. Pebble's vfs would become a dependency of the adapters, whose tests
+// import this package.
+func freeBytes(mount string) (int, error) {
+	out, err := exec.Command("stat", "--file-system", "--format", "%a %S", mount).CombinedOutput()
+	if err != nil {
+		return 0, fmt.Errorf("stat %s: %w: %s", mount, err, out)
+	}
+	var blocks, size int
+	_, err = fmt.Sscan(string(out), &blocks, &size)
+	return blocks * size, err
 }
 
 // Free ends Fill.
