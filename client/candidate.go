@@ -17,6 +17,9 @@ type Candidate struct {
 	stop    context.CancelCauseFunc
 	// resigned is closed after the last session has been closed, and done after the last callback has returned too.
 	resigned, done chan struct{}
+	onChange       func(fence.Token)
+	// notified is closed after both callbacks of the latest reported term have returned. Only serve changes it.
+	notified chan struct{}
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -30,19 +33,31 @@ type leadership struct {
 	held
 
 	token fence.Token
+	// stopped is closed when the candidate no longer waits for the term's callbacks.
+	stopped chan struct{}
 }
 
 // Elect returns at once, and campaigns as Lead does until the candidate or the client is closed. A ttl of 0 selects the
 // client's TTL. A permanent error ends the candidate: see Err. It is also written to the logger of etcd.
 //
 // onChange, which may be nil, gets the token when a term begins and 0 when it ends, strictly alternating. It runs on a
-// separate goroutine and may call StepDown and Close. Nothing waits for it, so it misses a term that begins and ends while
-// it blocks. A panic is recovered and logged.
+// separate goroutine and may call StepDown and Close. A panic is recovered and logged.
+//
+// When it gets 0, onChange should stop the leader's work and wait for it. The candidate resigns or campaigns again only
+// after that call has returned, or one TTL after the term's end. A callback that blocks for longer can miss a term.
 func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(fence.Token)) *Candidate {
 	running, stop := context.WithCancelCause(c.open)
-	cand := &Candidate{running: running, stop: stop, resigned: make(chan struct{}), done: make(chan struct{}), elected: make(chan struct{})}
+	cand := &Candidate{
+		running: running, stop: stop,
+		resigned: make(chan struct{}), done: make(chan struct{}), notified: make(chan struct{}), elected: make(chan struct{}),
+		onChange: func(token fence.Token) {
+			if onChange != nil {
+				c.callBack("election callback", func() { onChange(token) })
+			}
+		},
+	}
+	close(cand.notified)
 	go func() {
-		defer close(cand.resigned)
 		var err error
 		for err == nil { // nil follows StepDown
 			err = c.lead(running, election, value, cmp.Or(ttl, c.ttl), cand.serve)
@@ -50,38 +65,63 @@ func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(
 		if stop(err); !errors.Is(cand.Err(), ErrClosed) {
 			c.etcd.GetLogger().Sugar().Errorw("the candidate has left the election", "election", election, "error", err)
 		}
+		close(cand.resigned)
+		<-cand.notified
+		close(cand.done)
 	}()
-	go cand.notify(func(token fence.Token) {
-		if onChange != nil {
-			c.callBack("election callback", func() { onChange(token) })
-		}
-	})
 	return cand
 }
 
-// serve publishes a term and waits for its end.
+// serve publishes a term, and waits for its end and its callbacks.
 func (c *Candidate) serve(g *Grant) error {
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
-	c.mu.Lock()
-	close(c.elected)
-	c.term, c.elected = &leadership{held{ctx, cancel, g.s.life}, g.Token()}, make(chan struct{})
-	c.mu.Unlock()
-	select {
-	case <-ctx.Done():
-	case <-c.running.Done():
+	defer context.AfterFunc(c.running, func() { cancel(ErrClosed) })()
+	term := &leadership{held{ctx, cancel, g.s.life}, g.Token(), make(chan struct{})}
+	defer close(term.stopped)
+	if !c.publish(term) {
+		return nil
 	}
+	if c.awaitIdle(term) {
+		notified := make(chan struct{})
+		c.notified = notified
+		go asLeader(func() {
+			defer close(notified)
+			c.onChange(term.token)
+			<-term.Done()
+			c.onChange(0)
+		})
+	}
+	<-term.Done()
+	g.awaitStop(c.notified)
 	return nil
 }
 
-func (c *Candidate) notify(onChange func(fence.Token)) {
-	defer close(c.done)
-	for term := c.await(c.running); term != nil; term = c.await(c.running) {
-		onChange(term.token)
-		<-term.Done()
-		onChange(0)
+// publish makes a term the current one. It returns false if the candidate has ended.
+func (c *Candidate) publish(term *leadership) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running.Err() != nil {
+		return false
 	}
-	<-c.resigned
+	close(c.elected)
+	c.term, c.elected = term, make(chan struct{})
+	return true
+}
+
+// awaitIdle waits for the callbacks of an earlier term. It returns false if they outlast this term.
+func (c *Candidate) awaitIdle(term *leadership) bool {
+	select {
+	case <-c.notified:
+		return true // even if the term has just ended, because Token may have revealed it
+	default:
+	}
+	select {
+	case <-c.notified:
+		return true
+	case <-term.Done():
+		return false
+	}
 }
 
 // current returns the term in progress, or else a channel that is closed when the next begins.
@@ -131,18 +171,27 @@ func (c *Candidate) Wait(ctx context.Context) (fence.Token, error) {
 	return 0, cmp.Or(c.Err(), context.Cause(ctx))
 }
 
-// StepDown ends the current term, if there is one. In the background, the candidate then resigns and campaigns again at
-// the end of the queue.
+// StepDown ends the current term, if there is one. In the background, the candidate then waits for its callback, resigns
+// and campaigns again at the end of the queue.
 func (c *Candidate) StepDown() {
 	if term, _ := c.current(); term != nil {
 		term.cancel(ErrReleased)
 	}
 }
 
-// Close ends the candidate and resigns. It waits for the cluster for up to two seconds, and not for the callback. It is
-// idempotent.
+// Close ends the candidate and resigns. It waits up to one TTL for the callback, and then up to two seconds for the
+// cluster. If an election's callback or the function of Lead calls it, that happens in the background. It is idempotent.
 func (c *Candidate) Close() {
 	c.stop(ErrClosed)
+	if calledByLeader() {
+		return
+	}
+	c.mu.Lock()
+	term := c.term
+	c.mu.Unlock()
+	if term != nil {
+		<-term.stopped
+	}
 	select {
 	case <-c.resigned:
 	case <-time.After(closeGrace): // the revocation continues in the background

@@ -12,7 +12,7 @@ func TestCandidatesTakeTurns(t *testing.T) {
 	_, err := c.Elect("", "", 0, nil).Wait(ctx)
 	wantError(t, err, ErrOption)
 
-	changes := make(chan fence.Token)
+	changes := make(chan fence.Token, 1)
 	a := c.Elect("e", "a", 0, func(token fence.Token) { changes <- token; panic("recovered") })
 	first := <-changes
 	b := c.Elect("e", "b", 0, nil)
@@ -20,15 +20,15 @@ func TestCandidatesTakeTurns(t *testing.T) {
 	if b.StepDown(); first == 0 || a.Token() != first || b.IsLeader() {
 		t.Fatalf("the callback got %d, and the tokens are %d and %d", first, a.Token(), b.Token())
 	}
-	if a.StepDown(); a.IsLeader() {
+	if a.StepDown(); a.IsLeader() || <-changes != 0 {
 		t.Error("a leads after StepDown")
 	}
 	second, err := b.Wait(ctx)
 	check(t, err)
 	b.Close()
-	third, err := a.Wait(ctx) // while its callback blocks
+	third, err := a.Wait(ctx)
 	check(t, err)
-	if second <= first || third <= second || <-changes != 0 || <-changes != third {
+	if second <= first || third <= second || <-changes != third {
 		t.Errorf("wrong changes for the tokens %d, %d and %d", first, second, third)
 	}
 

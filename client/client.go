@@ -70,6 +70,9 @@ func New(etcd *clientv3.Client) *Client {
 // Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
 // Close also closes the connections of Dial and NewRouting, but not an etcd client that was passed in. If ctx ends
 // first, those of Dial stay open until the sessions have closed in the background.
+//
+// A leader resigns only after the function of Lead or the callback of Elect has been told to stop and has returned, or
+// after one TTL. If such a function or callback calls Close, the resignations happen in the background.
 func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	c.closers++
@@ -85,7 +88,8 @@ func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
-	return each(sessions, func(s *Session) error { return s.Close(ctx) })
+	wait := !calledByLeader()
+	return each(sessions, func(s *Session) error { return s.closeAfterWork(ctx, wait) })
 }
 
 // plainTime is how long a client does without the lock service before it tries again. Latchkey may have replaced etcd, or a

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -21,7 +22,8 @@ import (
 
 const fakeTTL = time.Minute
 
-// fake is a session in fake time. Interceptors play a server that has no keys and grants every lock.
+// fake is a session in fake time. Interceptors play a server that grants every lock, and stores only the last
+// candidate's key.
 type fake struct {
 	*Session
 
@@ -35,6 +37,8 @@ type fake struct {
 	// unaryLosses is the number of further unary calls that get no response.
 	unaryLosses   atomic.Int64
 	unaryAcquires atomic.Int64
+	revocations   atomic.Int64
+	candidate     atomic.Pointer[mvccpb.KeyValue]
 	// failure, if set, is the result of acquires and removals on a stream.
 	failure atomic.Pointer[error]
 	// A send on hangUp ends a stream.
@@ -94,12 +98,13 @@ var fakeGrant = &latchkeyv1.CallResult_Acquire{
 	Acquire: &latchkeyv1.AcquireResponse{Acquired: true, Revision: 7, Grants: []*latchkeyv1.Grant{{FencingToken: 7}}},
 }
 
-func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+func (f *fake) unary(ctx context.Context, _ string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	switch resp := resp.(type) {
 	case *pb.LeaseGrantResponse:
 		resp.Header, resp.ID, resp.TTL = new(pb.ResponseHeader), 0xab, int64(fakeTTL.Seconds())
 		return nil
 	case *pb.LeaseRevokeResponse:
+		f.revocations.Add(1)
 		resp.Header = new(pb.ResponseHeader)
 		return nil
 	case *latchkeyv1.Session:
@@ -110,10 +115,15 @@ func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientC
 		return ctx.Err()
 	case *pb.RangeResponse:
 		resp.Header = new(pb.ResponseHeader)
+		if kv := f.candidate.Load(); kv != nil {
+			resp.Kvs = append(resp.Kvs, kv)
+		}
 	case *pb.MemberListResponse:
 		resp.Header = new(pb.ResponseHeader)
 	case *pb.TxnResponse:
 		resp.Header = new(pb.ResponseHeader)
+		txn, _ := req.(*pb.TxnRequest)
+		resp.Responses = f.campaign(txn)
 	case *latchkeyv1.AcquireResponse:
 		f.unaryAcquires.Add(1)
 		resp.Acquired, resp.Revision, resp.Grants = true, 7, fakeGrant.Acquire.Grants
@@ -122,6 +132,18 @@ func (f *fake) unary(ctx context.Context, _ string, _, resp any, _ *grpc.ClientC
 		<-ctx.Done()
 	}
 	return status.FromContextError(ctx.Err()).Err()
+}
+
+// campaign stores and returns the key that a transaction puts, if there is one.
+func (f *fake) campaign(txn *pb.TxnRequest) []*pb.ResponseOp {
+	for _, op := range txn.GetSuccess() {
+		if put := op.GetRequestPut(); put != nil {
+			kv := &mvccpb.KeyValue{Key: put.Key, Value: put.Value, Lease: put.Lease, CreateRevision: 7}
+			f.candidate.Store(kv)
+			return []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseRange{ResponseRange: &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{kv}}}}}
+		}
+	}
+	return nil
 }
 
 func (f *fake) stream(ctx context.Context, _ *grpc.StreamDesc, _ *grpc.ClientConn, _ string, _ grpc.Streamer, _ ...grpc.CallOption) (grpc.ClientStream, error) {

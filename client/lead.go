@@ -20,7 +20,8 @@ import (
 //   - work returns while it leads. Lead returns its result.
 //   - ctx ends. Lead cancels work and remains the leader until work returns. It returns the error of work,
 //     or else the cause of ctx.
-//   - The client is closed, or a request fails permanently, for example without a permission.
+//   - The client is closed. Lead cancels work and remains the leader until work returns, for at most one TTL.
+//   - A request fails permanently, for example without a permission.
 func (c *Client) Lead(ctx context.Context, election, value string, ttl time.Duration, work func(context.Context, fence.Token) error) error {
 	return c.lead(ctx, election, value, ttl, func(g *Grant) error {
 		leading, cancel := g.joined(ctx)
@@ -55,7 +56,7 @@ func (s *Session) term(ctx context.Context, election, value string, work func(*G
 	defer func() { _ = s.Close(ctx) }() // after an error, the lease expires
 	g, err := s.Campaign(ctx, election, value)
 	if err == nil {
-		err = work(g)
+		err = s.runWork(g, work)
 		if g.Lost() == nil {
 			return false, cmp.Or(err, context.Cause(ctx))
 		}

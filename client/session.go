@@ -28,6 +28,8 @@ type Session struct {
 	acquiring held
 	// leader is the member that leads the lease's shard, if a routing client knows it.
 	leader atomic.Uint64
+	// work is nil unless Lead or Elect has won an election with the session.
+	work atomic.Pointer[leaderWork]
 	// running counts the session's goroutines, which end with life.
 	running sync.WaitGroup
 
@@ -81,16 +83,20 @@ func (s *Session) closeNow(ctx context.Context) error {
 	s.mu.Unlock()
 	s.life.end(ErrClosed)
 	s.running.Wait()
-	detached := context.WithoutCancel(ctx)
+	revoked := make(chan error, 1)
+	go func() { revoked <- s.revoke(context.WithoutCancel(ctx), unsettled) }() // ends by cleanupDeadline
+	return s.awaitClose(ctx, revoked)
+}
+
+// awaitClose waits for a result until ctx ends, or for closeGrace if it has already ended.
+func (s *Session) awaitClose(ctx context.Context, result <-chan error) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(detached, min(closeGrace, s.Left()), context.Cause(ctx))
+		ctx, cancel = context.WithTimeoutCause(context.WithoutCancel(ctx), min(closeGrace, s.Left()), context.Cause(ctx))
 		defer cancel()
 	}
-	revoked := make(chan error, 1)
-	go func() { revoked <- s.revoke(detached, unsettled) }() // ends by cleanupDeadline
 	select {
-	case err := <-revoked:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
