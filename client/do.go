@@ -44,6 +44,9 @@ func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) 
 
 // Acquire is like Session.Acquire on a new session that ends with the grant. If that session expires during the wait,
 // Acquire queues again with another. While the cluster is unavailable, it retries until ctx ends.
+//
+// If the deadline of ctx passes while the lock is busy, Acquire returns the cause of ctx. If the cluster has not
+// confirmed that the caller is queued, the error also matches ErrUnavailable.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...Option) (*Grant, error) {
 	return c.acquire(ctx, name, true, opts)
 }
@@ -61,13 +64,16 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 	if name == "" {
 		return nil, errEmptyName
 	}
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
 	for {
 		s, err := c.openFor(ctx, cmp.Or(o.ttl, c.ttl), name, wait)
 		if err != nil {
-			return nil, cmp.Or(context.Cause(ctx), err)
+			return nil, unavailableIfTimeout(ctx, cmp.Or(context.Cause(ctx), err))
 		}
 		s.single = true
-		g, err := s.acquire(ctx, name, wait, opts)
+		g, err := s.acquireOrExplain(ctx, name, wait, opts)
 		if err == nil {
 			return g, nil
 		}
@@ -75,7 +81,7 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 			return nil, err
 		}
 		if err := sleep(ctx, retryPause); err != nil {
-			return nil, err
+			return nil, unavailableIfTimeout(ctx, err)
 		}
 	}
 }

@@ -24,6 +24,9 @@ var (
 var (
 	// ErrNotAcquired is returned by TryAcquire if the caller would have to wait.
 	ErrNotAcquired = errors.New("client: the lock is not free")
+	// ErrUnavailable is returned by a Client's Do, TryDo, Acquire and TryAcquire if their deadline passes although the lock
+	// is not known to be busy. The error also matches the context's cause.
+	ErrUnavailable = errors.New("client: the cluster did not serve the request in time")
 	// ErrNoLeader is returned by Leader if the election has no candidate.
 	ErrNoLeader = errors.New("client: the election has no leader")
 	// ErrOption is returned for an invalid lock name, TTL or option.

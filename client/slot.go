@@ -85,14 +85,17 @@ func (s *Session) reserve(sc *scope, name string, wait bool) (_ *slot, err error
 func (s *Session) slotLocked(name string) *slot {
 	sl := s.slots[name]
 	if sl == nil {
-		// The key is the one that etcd's recipes use.
-		var hex [16]byte
-		key := name + "/" + string(strconv.AppendInt(hex[:0], int64(s.id), 16))
-		sl = &slot{s: s, name: name, key: key, owned: make(chan struct{}, 1)}
+		sl = &slot{s: s, name: name, key: s.entryKey(name), owned: make(chan struct{}, 1)}
 		sl.delivered.Store(s.delivered)
 		s.slots[name] = sl
 	}
 	return sl
+}
+
+// entryKey returns the key of the session's queue entry, which is the one that etcd's recipes use.
+func (s *Session) entryKey(name string) string {
+	var hex [16]byte
+	return name + "/" + string(strconv.AppendInt(hex[:0], int64(s.id), 16))
 }
 
 // disown ends the ownership. orphan says that the owner's queue entry may still exist.
