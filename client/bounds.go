@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -14,14 +15,27 @@ func HoldAtMost(d time.Duration) Option { return func(o *options) { o.hold.most 
 // HoldAtLeast keeps the lock unavailable for at least d after its grant, however the holder ends, so that a short periodic
 // job does not run again on a host whose clock is late. d must not exceed HoldAtMost.
 //
-// On etcd, on Latchkey 1.0 and in a clientv3 namespace, the client keeps the minimum itself: Release and Close wait for the
-// remainder, unless the lock is lost.
+// On etcd, on Latchkey 1.0, in a clientv3 namespace and above 365 days, the client keeps the minimum itself: Release and
+// Close wait for the remainder, unless the lock is lost.
 func HoldAtLeast(d time.Duration) Option { return func(o *options) { o.hold.least = d } }
 
 // holdTimes are the requested bounds on a hold. Zero means unbounded.
 type holdTimes struct{ least, most time.Duration }
 
-func (h holdTimes) valid() bool { return h.least >= 0 && (h.most == 0 || h.most >= h.least) }
+func (h holdTimes) validate() error {
+	switch {
+	case h.least < 0:
+		return fmt.Errorf("%w: HoldAtLeast(%v) must not be negative", ErrOption, h.least)
+	case h.most < 0:
+		return fmt.Errorf("%w: HoldAtMost(%v) must not be negative", ErrOption, h.most)
+	case h.most > 0 && h.most < h.least:
+		return fmt.Errorf("%w: HoldAtLeast(%v) must not exceed HoldAtMost(%v)", ErrOption, h.least, h.most)
+	}
+	return nil
+}
+
+// maxMinimum is the longest minimum that the server keeps.
+const maxMinimum = 365 * 24 * time.Hour
 
 // bounds are those of a grant.
 type bounds struct {
@@ -38,6 +52,10 @@ type bounds struct {
 func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) error {
 	if h == (holdTimes{}) {
 		return nil
+	}
+	if h.least > maxMinimum {
+		s.c.etcd.GetLogger().Sugar().Warnw("HoldAtLeast exceeds the server's limit of 365 days, so Release and Close wait for it",
+			"lock", grants[0].name, "minimum", h.least)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,8 +52,8 @@ func newOptions(opts []Option) (options, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 || !o.hold.valid() {
+	if o.of < 0 || o.of > math.MaxInt32 || o.permits < 0 || o.permits > o.of || (o.of > 0) != (o.permits > 0) || o.shared && o.of > 0 {
 		return options{}, ErrOption
 	}
-	return *o, nil
+	return *o, o.hold.validate()
 }

@@ -24,6 +24,15 @@ func TestInvalidInput(t *testing.T) {
 			t.Errorf("got %v, want ErrOption that mentions UTF-8", err)
 		}
 	}
+	for want, err := range map[string]error{
+		"HoldAtLeast(-1ns)":      acquire("a", HoldAtLeast(-1)),
+		"HoldAtMost(-1ns)":       acquire("a", HoldAtMost(-1)),
+		"exceed HoldAtMost(1ns)": acquire("a", HoldAtLeast(2), HoldAtMost(1)),
+	} {
+		if !errors.Is(err, ErrOption) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want ErrOption that mentions %s", err, want)
+		}
+	}
 	// An election uses the KV API, which accepts any key.
 	_, err := open(t, c, longTTL, "\xff").Campaign(t.Context(), "\xff", "me")
 	check(t, err)
