@@ -14,6 +14,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/lock"
 )
 
 // tokenVariable is where the program that runs under a lock finds its fencing token.
@@ -89,6 +90,8 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("no command after --: add one, or omit -- to hold the lock until interrupted; %w", errUsage)
 	case f.ttl < client.MinTTL:
 		return fmt.Errorf("--ttl must be at least %v; %w", client.MinTTL, errUsage)
+	case f.ttl > lock.MaxTTL:
+		return fmt.Errorf("--ttl must be at most %d days; %w", lock.MaxTTL/day, errUsage)
 	case f.holdAtLeast < 0 || f.killAfter < 0:
 		return fmt.Errorf("--hold-at-least and --kill-after must not be negative; %w", errUsage)
 	case f.holdAtMost != 0 && f.holdAtMost < f.holdAtLeast:
@@ -98,7 +101,7 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 	case semaphore && f.shared:
 		return fmt.Errorf("--shared cannot be combined with --permits or --of; %w", errUsage)
 	case semaphore && (f.permits < 1 || f.permits > f.of || f.of > math.MaxInt32):
-		return fmt.Errorf("a semaphore requires 1 <= --permits <= --of <= %d; %w", math.MaxInt32, errUsage)
+		return errSemaphore
 	}
 	if !cmd.Flags().Changed("metadata") {
 		host, _ := os.Hostname() // the process ID is useful without it
@@ -133,11 +136,8 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 		})
 	}()
 	grant, err = f.acquire(ctx, session)
-	if errors.Is(err, client.ErrNotAcquired) || errors.Is(err, errNotInTime) || errors.As(err, new(*client.DeadlockError)) {
-		return exitNotAcquired, err
-	}
 	if err != nil {
-		return 0, err
+		return f.acquireFailure(ctx, etcd, err)
 	}
 	if code, err = f.use(ctx, session, grant, s); err != nil {
 		if f.holdAtLeast > 0 && errors.As(err, new(notStartedError)) {
@@ -186,6 +186,9 @@ func (f *lockFlags) use(ctx context.Context, session *client.Session, grant *cli
 	if code, err = f.runUnder(ctx, session, grant, limit, s); err != nil || grant.ReleaseDelay() == 0 {
 		return code, err
 	}
+	if f.holdAtLeast > lock.MaxMinimum {
+		_, _ = fmt.Fprintf(s.Err, "latchkey lock: waiting for --hold-at-least, because it exceeds the server's limit of %d days\n", lock.MaxMinimum/day)
+	}
 	if err := hold(ctx, grant, time.After(grant.ReleaseDelay())); err != nil {
 		return exitFailed, err
 	}
@@ -212,8 +215,6 @@ func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.
 	}
 	return session, err
 }
-
-var errNotInTime = errors.New("the lock was not acquired in time: it is held, or its shard is unavailable or refuses writes")
 
 func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
 	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata), client.HoldAtLeast(f.holdAtLeast)}
