@@ -4,30 +4,101 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
+	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/fence"
 )
 
 // ErrNotLeader makes a standby skip its jobs.
 var ErrNotLeader = errors.New("gocronlock: this host is not the leader")
 
-// Elector lets only the leader start jobs. A job gets the fencing token from Token. If the leader changes while the
-// hosts' clocks differ, a tick can run twice; a Locker prevents that.
-type Elector struct{ *client.Candidate }
+const (
+	// electionWait is how long a run waits for an election that has no known leader.
+	electionWait = 5 * time.Second
+	// recheckInterval is the time between two reads of the leader during that wait.
+	recheckInterval = time.Second
+)
+
+// Elector lets only the leader start jobs. A job gets the fencing token from Token. A change of leader can repeat a tick,
+// and a crashed leader misses the ticks until its lease expires; a Locker prevents both.
+//
+// Shut the scheduler down before you close the elector, which does not know when a job ends.
+type Elector struct {
+	*client.Candidate
+
+	// standby is nil unless the elector comes from NewElector.
+	standby *standby
+}
 
 var _ gocron.Elector = (*Elector)(nil)
 
 // NewElector campaigns in the background until the elector or the client is closed. Observers see the leader's identity.
+// A skipped run that may not have run on any host is written to the logger of the client's Etcd.
 func NewElector(c *client.Client, election, identity string) *Elector {
-	return &Elector{c.Elect(election, identity, 0, nil)}
+	s := &standby{client: c, election: election, identity: identity}
+	return &Elector{c.Elect(election, identity, 0, s.warnOfTakeover), s}
 }
 
-// IsLeader returns nil on the leader, and otherwise ErrNotLeader or the error that has ended the candidate.
-func (e *Elector) IsLeader(context.Context) error {
-	if e.Candidate.IsLeader() {
+// IsLeader returns nil on the leader, and otherwise ErrNotLeader or the error that has ended the candidate. If no host
+// leads, as after a cold start, it first waits up to five seconds for the election.
+func (e *Elector) IsLeader(ctx context.Context) error {
+	if e.Candidate.IsLeader() || e.standby != nil && e.standby.awaitElection(ctx, e.Candidate) {
 		return nil
 	}
 	return cmp.Or(e.Err(), ErrNotLeader)
+}
+
+// standby makes sure that a run is skipped silently only if another host leads.
+type standby struct {
+	client             *client.Client
+	election, identity string
+	// namesake is the token of the last rival that led under this host's identity.
+	namesake atomic.Int64
+	// lastSkip is when a run was last left to another leader, or nil.
+	lastSkip atomic.Pointer[time.Time]
+}
+
+// awaitElection reports whether the candidate leads. It logs an error if no host is known to.
+func (s *standby) awaitElection(ctx context.Context, candidate *client.Candidate) bool {
+	ctx, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	var err error
+	for ctx.Err() == nil && candidate.Err() == nil {
+		var leader client.Leader
+		leader, err = s.client.Leader(ctx, s.election)
+		if err == nil && (leader.Value != s.identity || int64(leader.Token) == s.namesake.Load()) {
+			s.lastSkip.Store(new(time.Now()))
+			return false
+		}
+		// The candidate learns of its victory a little after its key has become the first.
+		if leadsWithin(ctx, candidate, recheckInterval) {
+			return true
+		}
+		s.namesake.Store(int64(leader.Token))
+	}
+	s.client.Etcd().GetLogger().Sugar().Errorw("gocronlock: skipped a run although no other host is known to lead",
+		"election", s.election, "error", cmp.Or(candidate.Err(), err, ctx.Err()))
+	return false
+}
+
+func leadsWithin(ctx context.Context, candidate *client.Candidate, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	_, err := candidate.Wait(ctx)
+	return err == nil
+}
+
+// warnOfTakeover reports the runs that were left to the previous leader, whose key may have outlived it.
+func (s *standby) warnOfTakeover(token fence.Token) {
+	if token == 0 {
+		return
+	}
+	if skipped := s.lastSkip.Swap(nil); skipped != nil {
+		s.client.Etcd().GetLogger().Sugar().Warnw("gocronlock: this host now leads; if the previous leader failed, its last runs are missing",
+			"election", s.election, "last-skipped-run", *skipped)
+	}
 }

@@ -19,10 +19,12 @@ func check(err error) {
 func Example() {
 	c, err := client.Dial(client.Config{Endpoints: []string{"localhost:2379"}})
 	check(err)
-	const crontab = "*/10 * * * *"
-	locker, err := gocronlock.NewLocker(c, gocronlock.Config{HoldAtLeast: 5 * time.Minute, Crontab: crontab})
+	const crontab = "0 3 * * *"
+	berlin, err := time.LoadLocation("Europe/Berlin")
 	check(err)
-	s, err := gocron.NewScheduler()
+	locker, err := gocronlock.NewLocker(c, gocronlock.Config{Crontab: crontab, Location: berlin})
+	check(err)
+	s, err := gocron.NewScheduler(gocron.WithLocation(berlin))
 	check(err)
 	report := gocron.NewTask(func() { fmt.Println("report with token", locker.Grant("report").Token()) })
 	_, err = s.NewJob(gocron.CronJob(crontab, false), report, gocron.WithName("report"), gocron.WithDistributedJobLocker(locker))

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,35 +15,47 @@ import (
 	"github.com/latchkey-db/latchkey/client"
 )
 
-// ErrLate skips a run that could not start within Config.MaxDelay, because another host may have done it.
-var ErrLate = errors.New("gocronlock: the run is too late to start")
+// Reasons for a skipped run that may not have run on any host. The Locker logs them.
+var (
+	// ErrLate skips a run that could not start within Config.MaxDelay of its tick, or before the next tick.
+	ErrLate = errors.New("gocronlock: the run is too late to start")
+	// ErrOverlap skips a run because of an earlier run, or of another job with the same name. It also matches
+	// client.ErrNotAcquired.
+	ErrOverlap = fmt.Errorf("%w: an earlier run or a job with the same name has it; give each job its own gocron.WithName", client.ErrNotAcquired)
+)
 
-// Config configures a Locker. Only HoldAtLeast is required.
+// defaultMaxDelay applies without HoldAtLeast.
+const defaultMaxDelay = 30 * time.Minute
+
+// Config configures a Locker. It needs Crontab or HoldAtLeast.
 type Config struct {
 	// Prefix and the job's name form the lock's name. The default is "gocron/".
 	Prefix string
 	// HoldAtLeast is the shortest time between two starts of a job. It must be at least MaxDelay plus the hosts' clock
 	// difference. If it exceeds the job's interval minus those two, a late run can cost the next tick.
+	//
+	// With Crontab, leave it zero on all hosts. Each tick then has its own lock, and clocks may differ by MaxDelay.
 	HoldAtLeast time.Duration
-	// MaxDelay is how late a run may start. The default is half of HoldAtLeast.
+	// MaxDelay is how late a run may start. The default is half of HoldAtLeast, or else 30 minutes.
 	MaxDelay time.Duration
-	// Crontab is the expression of the gocron.CronJob, in local time unless it starts with CRON_TZ=. gocron does not tell
-	// a locker when a run was due. Without Crontab, the delay counts from the call of Lock, so a paused host can repeat a tick.
-	// With it, RunNow fails between ticks.
+	// Crontab is the expression of the gocron.CronJob. gocron does not tell a locker when a run was due. Without Crontab,
+	// the delay counts from the call of Lock, so a paused host can repeat a tick. With it, RunNow fails between ticks.
 	Crontab string
-	// Options apply to each acquire, such as client.HoldAtMost.
+	// Options apply to each acquire of the job's lock, such as client.HoldAtMost.
 	Options []client.Option
+	// Location is the scheduler's gocron.WithLocation. The default is local time. CRON_TZ= in Crontab overrides it.
+	Location *time.Location
 }
 
-// Locker runs a job on the first host that tries. The others skip the run with client.ErrNotAcquired, which
-// gocron.AfterLockError reports like every other error. It is safe for concurrent use.
+// Locker runs a job on the first host that tries. The others skip the run with client.ErrNotAcquired. Every other skip
+// is written to the logger of the client's Etcd. gocron.AfterLockError gets both kinds. It is safe for concurrent use.
 type Locker struct {
-	client   *client.Client
-	prefix   string
-	maxDelay time.Duration
-	options  []client.Option
+	client            *client.Client
+	prefix            string
+	minimum, maxDelay time.Duration
+	options           []client.Option
 	// schedule is nil without a crontab.
-	schedule cron.Schedule
+	schedule *cron.SpecSchedule
 	now      func() time.Time
 	// running maps the name of each job between Lock and Unlock to its *client.Grant, or to nil during the acquire.
 	running sync.Map
@@ -54,35 +66,42 @@ var _ gocron.Locker = (*Locker)(nil)
 // NewLocker returns a Locker. An invalid configuration is a client.ErrOption.
 func NewLocker(c *client.Client, config Config) (*Locker, error) {
 	l := &Locker{
-		client: c, prefix: cmp.Or(config.Prefix, "gocron/"), maxDelay: cmp.Or(config.MaxDelay, config.HoldAtLeast/2), now: time.Now,
-		options: append([]client.Option{client.HoldAtLeast(config.HoldAtLeast)}, config.Options...),
+		client: c, prefix: cmp.Or(config.Prefix, "gocron/"), options: slices.Clone(config.Options), now: time.Now,
+		minimum: config.HoldAtLeast, maxDelay: cmp.Or(config.MaxDelay, config.HoldAtLeast/2, defaultMaxDelay),
 	}
-	if l.maxDelay <= 0 || l.maxDelay >= config.HoldAtLeast {
-		return nil, fmt.Errorf("%w: set HoldAtLeast, and keep MaxDelay between 0 and that", client.ErrOption)
-	}
-	if config.Crontab == "" {
+	switch {
+	case l.minimum < 0 || l.maxDelay < 0:
+		return nil, fmt.Errorf("%w: HoldAtLeast and MaxDelay must not be negative", client.ErrOption)
+	case l.minimum > 0 && l.maxDelay >= l.minimum:
+		return nil, fmt.Errorf("%w: MaxDelay must be below HoldAtLeast", client.ErrOption)
+	case l.minimum == 0 && config.Crontab == "":
+		return nil, fmt.Errorf("%w: set Crontab or HoldAtLeast", client.ErrOption)
+	case config.Crontab == "":
 		return l, nil
 	}
-	// The parser panics if no space follows a time zone.
-	if strings.Contains(config.Crontab, "TZ=") && !strings.Contains(config.Crontab, " ") {
-		return nil, fmt.Errorf("%w: Crontab: add a space and a schedule after the time zone in %q", client.ErrOption, config.Crontab)
-	}
 	var err error
-	parser := cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
-	if l.schedule, err = parser.Parse(config.Crontab); err != nil {
-		return nil, fmt.Errorf("%w: Crontab: %w", client.ErrOption, err)
-	}
-	if _, fixed := l.schedule.(*cron.SpecSchedule); !fixed {
-		return nil, fmt.Errorf("%w: the ticks of %q differ between hosts; omit Crontab", client.ErrOption, config.Crontab)
+	if l.schedule, err = parseCrontab(config.Crontab, config.Location); err != nil {
+		return nil, err
 	}
 	return l, nil
 }
 
 // Lock tries to acquire a job's lock.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	g, err := l.begin(ctx, job)
+	if err == nil {
+		return &run{l, job, g}, nil
+	}
+	if errors.Is(err, ErrOverlap) || !errors.Is(err, client.ErrNotAcquired) {
+		l.client.Etcd().GetLogger().Sugar().Errorw("gocronlock: skipped a run", "job", job, "error", err)
+	}
+	return nil, err
+}
+
+func (l *Locker) begin(ctx context.Context, job string) (*client.Grant, error) {
 	// An earlier run that has lost its lock must not see a newer grant.
 	if _, busy := l.running.LoadOrStore(job, nil); busy {
-		return nil, client.ErrNotAcquired
+		return nil, ErrOverlap
 	}
 	g, err := l.acquire(ctx, l.prefix+job)
 	if err != nil {
@@ -90,29 +109,57 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 		return nil, err
 	}
 	l.running.Store(job, g)
-	return &run{l, job, g}, nil
+	return g, nil
 }
 
-// maxEarly allows for a timer that fires before its tick, because the wall clock was corrected.
-const maxEarly = time.Second
-
 func (l *Locker) acquire(ctx context.Context, name string) (*client.Grant, error) {
-	due := l.now()
-	if l.schedule != nil {
-		due = l.schedule.Next(due.Add(-l.maxDelay))
+	now := l.now()
+	if l.schedule == nil {
+		ctx, cancel := context.WithTimeoutCause(ctx, l.maxDelay, ErrLate)
+		defer cancel()
+		return l.acquireOnTime(ctx, name, now)
 	}
-	early := due.Sub(l.now())
-	if early > maxEarly {
-		return nil, ErrLate
+	tick := tickAt(l.schedule, now, l.maxDelay)
+	if tick.IsZero() {
+		return nil, fmt.Errorf("%w: Crontab has no tick in the last %v in time zone %v; if the scheduler uses another, set Config.Location",
+			ErrLate, l.maxDelay, l.schedule.Location)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, early+l.maxDelay, ErrLate)
+	// gocron silently drops the ticks that pass while Lock blocks.
+	untilNext := l.schedule.Next(tick).Sub(now)
+	ctx, cancel := context.WithTimeoutCause(ctx, min(tick.Add(l.maxDelay).Sub(now), untilNext-untilNext/10), ErrLate)
 	defer cancel()
 	select {
-	case <-time.After(early):
+	case <-time.After(tick.Sub(now)):
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	g, err := l.client.TryAcquire(ctx, name, l.options...)
+	if l.minimum > 0 {
+		return l.acquireOnTime(ctx, name, tick)
+	}
+	if err := l.claim(ctx, name, tick); err != nil {
+		return nil, err
+	}
+	g, err := l.acquireOnTime(ctx, name, tick)
+	if errors.Is(err, client.ErrNotAcquired) {
+		return nil, ErrOverlap
+	}
+	return g, err
+}
+
+// claim keeps other hosts from running a tick, until they would be too late for it.
+func (l *Locker) claim(ctx context.Context, name string, tick time.Time) error {
+	g, err := tryAcquire(ctx, l.client, name+"@"+tick.UTC().Format("20060102T150405Z"), 2*l.maxDelay)
+	if err != nil {
+		return err
+	}
+	// On etcd, the release waits for the minimum. After an error, the lease expires.
+	go func() { _ = g.Release(context.WithoutCancel(ctx)) }()
+	return nil
+}
+
+// acquireOnTime acquires the job's own lock, which prevents overlapping runs and has the fencing token.
+func (l *Locker) acquireOnTime(ctx context.Context, name string, due time.Time) (*client.Grant, error) {
+	g, err := tryAcquire(ctx, l.client, name, l.minimum, l.options...)
 	if err == nil && l.now().Sub(due) > l.maxDelay {
 		_ = g.Release(ctx) // after an error, the release continues in the background
 		return nil, ErrLate

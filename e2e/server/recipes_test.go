@@ -3,15 +3,16 @@
 package server
 
 import (
-	"context"
 	"errors"
+	"fmt"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
+	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -23,25 +24,41 @@ func TestRecipesGuide(t *testing.T) {
 		t.Errorf("the leader printed %q", out)
 	}
 
-	// A late machine must not start the minimum, or the next one would fail.
-	page.Run("cron", "-le 60", "-lt 0")
-	if out := page.Run("cron", "-le 60", "-le 600", "5m", "0s"); !strings.Contains(out, "running the report") {
-		t.Errorf("the job printed %q", out)
+	// The machine's clock shows NOW, and GRANTED under a lock.
+	const date = `#!/bin/sh
+[ -z "$LATCHKEY_FENCING_TOKEN" ] || NOW=$GRANTED
+exec /bin/date -d "@$NOW" "$@"`
+	// Another process writes the script. A descriptor of this one could leak into a concurrent fork and cause ETXTBSY.
+	write := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod +x "$0"`, filepath.Join(page.Bin, "date"), date)
+	harness.Must(t, "date", write.Run())
+	tick := time.Date(2030, 1, 1, 3, 0, 0, 0, time.UTC)
+	run := func(what string, start, pause time.Duration, want int, replace ...string) {
+		t.Helper()
+		page.Env = append(page.Env, fmt.Sprint("NOW=", tick.Add(start).Unix()), fmt.Sprint("GRANTED=", tick.Add(start+pause).Unix()))
+		out, err := page.Try("cron", replace...)
+		status := 0
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+			status, out = exit.ExitCode(), err.Error()
+		}
+		if status != want || strings.Contains(out, "running the report") != (want == 0) {
+			t.Errorf("%s: got status %d and %q, want status %d", what, status, out, want)
+		}
 	}
+	const day = 24 * time.Hour
+	run("a daily job at 03:00", time.Second, 0, 0)
+	run("a clock that is behind", 0, 0, 75)
+	page.Env = append(page.Env, "TZ=NPT-5:45")
+	run("another time zone and a slow start", 59*time.Second, 0, 75)
+	run("a clock that is a tick ahead", 7*time.Minute, 0, 0)
+	run("the tick before it", 6*time.Minute, 0, 0)
+	run("a short pause", day, 29*time.Minute, 0)
+	run("a long pause", 2*day, 31*time.Minute, 1)
+	run("a job that exits with 75", 3*day, 0, 1, "echo running the report", `sh -c "exit 75"`)
 
-	// The job ends at once, but the first machine keeps the lock.
-	ctx, cancel := context.WithTimeout(t.Context(), harness.LongWait)
-	defer cancel()
-	acquired := s.Client().Watch(ctx, "cron/report/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-	<-acquired
-	first := page.Launch("cron", "-le 60", "-le 600", "5m", "1h")
-	if len((<-acquired).Events) == 0 {
-		t.Fatal("the first machine did not acquire the lock")
-	}
-	var exit *exec.ExitError
-	if _, err := page.Try("cron", "-le 60", "-le 600"); !errors.As(err, &exit) || exit.ExitCode() != 75 || strings.Contains(err.Error(), "running the report") {
-		t.Errorf("the second machine: %v", err)
-	}
-	first.Kill()
+	_, err := client.New(s.Client()).Acquire(t.Context(), "cron/report")
+	harness.Must(t, "an earlier run", err)
+	run("an overlap", 4*day, 0, 1, "--wait 1m", "--wait 10ms")
+	s.Kill()
+	run("an outage", 5*day, 0, 1)
 	page.AllRun()
 }
