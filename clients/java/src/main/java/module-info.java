@@ -2,6 +2,7 @@
 @SuppressWarnings("requires-automatic") // some distributions build Jackson without its module descriptors
 module io.latchkey {
     requires com.fasterxml.jackson.databind;
+    requires static java.sql; // only Fence needs it, and a linked runtime may lack it
 
     exports io.latchkey;
 }

@@ -8,6 +8,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import java.sql.Statement;
 import java.time.Duration;
 
 /**
@@ -27,7 +28,7 @@ public final class FencingWorker {
                 grant.check();
                 System.out.println(name + " holds " + grant.token());
                 String owner = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8)).readLine();
-                boolean wrote = args[3].equals("fenced") ? setOwner(db, grant, owner) : overwrite(db, owner);
+                boolean wrote = args[3].equals("fenced") ? writeFenced(db, grant, owner) : overwrite(db, owner);
                 System.out.println(name + (wrote ? " wrote " + owner : " refused"));
             }
             System.out.println(name + " released");
@@ -37,13 +38,26 @@ public final class FencingWorker {
     }
 
     // DocsTest checks that docs/java.md shows this method.
-    static boolean setOwner(Connection db, Grant grant, String owner) throws SQLException {
-        try (PreparedStatement update = db.prepareStatement(
-                "UPDATE account SET owner = ?, last_fencing_token = ? WHERE id = 7 AND last_fencing_token <= ?")) {
+    static void setOwner(Connection db, Grant grant, String owner) throws SQLException {
+        db.setAutoCommit(false);
+        try (PreparedStatement update = db.prepareStatement("UPDATE account SET owner = ? WHERE id = 7")) {
+            Fence.check(db, "account/7", grant.token()); // throws StaleTokenException if a later holder has written
             update.setString(1, owner);
-            update.setLong(2, grant.token());
-            update.setLong(3, grant.token());
-            return update.executeUpdate() == 1; // false if a later holder has written
+            update.executeUpdate();
+            db.commit();
+        } catch (SQLException e) {
+            db.rollback();
+            throw e;
+        }
+    }
+
+    private static boolean writeFenced(Connection db, Grant grant, String owner) throws SQLException {
+        try (Statement migration = db.createStatement()) {
+            migration.execute(Fence.MIGRATION);
+            setOwner(db, grant, owner);
+            return true;
+        } catch (StaleTokenException e) {
+            return false;
         }
     }
 

@@ -24,13 +24,17 @@ class ModuleTest extends WithServer {
                 "                var grant = client.lock(args[1], java.time.Duration.ofSeconds(10))) {",
                 "            System.out.println(grant.getClass().getModule() + \" \" + grant.isHeld());",
                 "        }",
+                "        System.out.println(\"java.sql \" + ModuleLayer.boot().findModule(\"java.sql\").isPresent());",
                 "    }",
                 "}"));
         String app = dir.resolve("app").toString();
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-p", modules, "-d", app,
                 descriptor.toString(), main.toString()));
         String path = app + File.pathSeparator + modules;
-        String output = Jvm.run(List.of(Jvm.JAVA, "-p", path, "-m", "app/app.Main", server.address, name));
+        // Like a linked runtime, this JVM has only the required modules.
+        String output = Jvm.run(List.of(Jvm.JAVA, "-p", path, "--limit-modules", "app", "-m", "app/app.Main",
+                server.address, name));
+        assertTrue(output.contains("java.sql false"), output);
         assertTrue(output.contains("module io.latchkey true"), output);
     }
 }
