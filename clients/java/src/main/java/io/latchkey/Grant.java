@@ -27,7 +27,7 @@ public final class Grant implements AutoCloseable {
     private final Object mutex = new Object();
     private final List<Runnable> callbacks = new ArrayList<>();
     private final Set<Thread> toInterrupt = new HashSet<>();
-    private final List<Interrupt> interrupts = new ArrayList<>();
+    private final Set<Thread> interrupted = new HashSet<>();
     /** Null until a loss. */
     private volatile LockLostException loss;
     private volatile boolean closed;
@@ -98,7 +98,7 @@ public final class Grant implements AutoCloseable {
      */
     public void check() {
         if (!isHeld()) {
-            throw endCause();
+            throw loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
         }
     }
 
@@ -124,7 +124,7 @@ public final class Grant implements AutoCloseable {
 
     /**
      * Interrupts the calling thread if the grant is lost, or now if it already is. No interrupt arrives after
-     * {@link #close}. If the same thread closes the grant, that clears this interrupt if it is still pending.
+     * {@link #close}. If the thread closes the grant after this interrupt, that clears its interrupt flag.
      */
     public void interruptOnLoss() {
         synchronized (mutex) {
@@ -178,10 +178,6 @@ public final class Grant implements AutoCloseable {
         return !closed && loss == null && !session.evicted.fired() && session.remaining() > 0;
     }
 
-    LockLostException endCause() {
-        return loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
-    }
-
     boolean wasLost() {
         isHeld();
         synchronized (mutex) {
@@ -214,7 +210,9 @@ public final class Grant implements AutoCloseable {
             }
             closed = true;
             callbacks.clear();
-            interrupts.forEach(Interrupt::withdraw);
+            if (interrupted.contains(Thread.currentThread())) {
+                Thread.interrupted();
+            }
         }
         session.close();
         if (loss != null) { // waiting for an unreachable cluster would only delay the exception
@@ -247,6 +245,9 @@ public final class Grant implements AutoCloseable {
     }
 
     private void interrupt(Thread thread) {
-        interrupts.add(new Interrupt(thread));
+        if (!thread.isInterrupted()) { // close must not clear somebody else's interrupt
+            interrupted.add(thread);
+            thread.interrupt();
+        }
     }
 }

@@ -87,8 +87,8 @@ public final class LatchkeyClient implements AutoCloseable {
      * Like {@link #lock}, but the wait occupies no thread. Continuations run on threads that renew no lease.
      *
      * <p>If the application cancels or completes the future, as {@code orTimeout} does, the waiter leaves the queue and
-     * a late grant is released. The client also releases a grant that no thread or continuation waits for: one TTL
-     * after the grant, or a second after a wait has timed out. A later use of the future acquires the lock again.
+     * a late grant is released. A timeout of {@code get}, or the end of a derived future, has no such effect. The
+     * application must close a grant with which the future has completed.
      */
     public CompletableFuture<Grant> acquireAsync(String name, LockOptions options) {
         return acquireAllAsync(List.of(name), options);

@@ -32,14 +32,6 @@ class MinimumHoldTest extends WithServer {
     }
 
     @Test
-    void unreceivedGrantKeepsNoMinimum() throws Exception {
-        client.acquireAllAsync(List.of(name + "a", name + "b"),
-                LockOptions.ttl(Duration.ofSeconds(1)).holdAtLeast(Duration.ofHours(1)));
-        eventually(() -> !client.holders(name + "b").isEmpty());
-        client.tryLockAll(List.of(name + "a", name + "b"), LONG, Server.PATIENCE).orElseThrow().close();
-    }
-
-    @Test
     void grantWhoseResponseIsLostKeepsNoMinimum() throws Exception {
         List<String> names = List.of(name + "a", name + "b");
         for (boolean cancel : List.of(true, false)) {

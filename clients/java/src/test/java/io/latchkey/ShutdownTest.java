@@ -1,29 +1,29 @@
 package io.latchkey;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 
 class ShutdownTest extends WithServer {
     @Test
-    void closeKeepsAnInterruptAfterAHandledLoss() throws Exception {
-        ExecutorService pool = Executors.newSingleThreadExecutor();
-        assertTrue(pool.submit(() -> {
-            Grant grant = client.lock(name, LONG.holdAtMost(Duration.ofSeconds(1)));
+    void workerThatRestoresItsInterruptFlagOutlivesALoss() throws Exception {
+        Grant grant = client.lock(name, LONG);
+        Job<Boolean> worker = Job.start(() -> {
             grant.interruptOnLoss();
             assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE));
-            pool.shutdownNow();
+            Thread.currentThread().interrupt();
             assertThrows(LockLostException.class, grant::close);
             return Thread.interrupted();
-        }).get());
+        });
+        Server.eventually(() -> worker.thread().getState() == Thread.State.TIMED_WAITING);
+        client.close();
+        assertFalse(worker.get());
     }
 
     @Test
