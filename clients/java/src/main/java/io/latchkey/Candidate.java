@@ -78,7 +78,7 @@ public final class Candidate implements AutoCloseable {
     public void stepDown() {
         Grant current = term;
         if (current != null) {
-            current.cancel("the candidate stepped down");
+            current.state.cancel("the candidate stepped down");
         }
     }
 

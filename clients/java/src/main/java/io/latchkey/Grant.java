@@ -1,15 +1,9 @@
 package io.latchkey;
 
-import io.latchkey.LockLostException.Reason;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.HashSet;
-import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * A held lock, a set of locks, or a term as leader. The client renews it until it is closed or lost.
@@ -17,39 +11,21 @@ import java.util.concurrent.atomic.AtomicInteger;
  * <p>A grant is thread-safe, and any thread can close it.
  */
 public final class Grant implements AutoCloseable {
-    /** The time that a holder gets to stop after its longest hold, before the client releases the lock. */
-    private static final long STOP_TIME = 500 * Clock.MILLISECOND;
+    final Session session;
+    final GrantState state;
 
-    private final Session session;
     private final Map<String, Long> tokens;
-
-    /** Guards the fields below. It is private, so that an application that locks the grant delays no loss notice. */
-    private final Object mutex = new Object();
-    private final List<Runnable> callbacks = new ArrayList<>();
-    private final Set<Thread> toInterrupt = new HashSet<>();
-    private final Set<Thread> interrupted = new HashSet<>();
-    /** Null until a loss. */
-    private volatile LockLostException loss;
-    private volatile boolean closed;
 
     private Grant(Session session, Map<String, Long> tokens) {
         this.session = session;
         this.tokens = tokens;
+        state = GrantState.of(session);
     }
 
     /** Turns a waiter, which has waited since {@code requested}, into a holder. */
     static CompletableFuture<Grant> of(Session session, Map<String, Long> tokens, LockOptions.Bounds bounds,
             long requested) {
-        return session.hold(bounds, requested).thenApply(unused -> {
-            Grant grant = new Grant(session, tokens);
-            session.evicted.add(grant::isHeld); // on the closing thread, so that the notice precedes the release
-            session.ended.add(() -> {
-                if (!grant.closed && grant.loss == null) {
-                    Threads.NOTICES.execute(grant::isHeld);
-                }
-            });
-            return grant;
-        });
+        return session.hold(bounds, requested).thenApply(unused -> new Grant(session, tokens));
     }
 
     /**
@@ -79,16 +55,7 @@ public final class Grant implements AutoCloseable {
 
     /** Returns false, permanently, once the grant is closed or may be lost. It makes no request. */
     public boolean isHeld() {
-        // This also records and announces a loss, so that no caller depends on a timer.
-        boolean ended = session.checkExpiry();
-        if (session.evicted.fired()) {
-            lose(session.evicted.exception());
-        } else if (ended) {
-            lose(session.ended.exception());
-        }
-        synchronized (mutex) {
-            return !closed && loss == null;
-        }
+        return state.isHeld();
     }
 
     /**
@@ -97,9 +64,7 @@ public final class Grant implements AutoCloseable {
      * @throws LockLostException if {@link #isHeld} is false
      */
     public void check() {
-        if (!isHeld()) {
-            throw loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
-        }
+        state.check();
     }
 
     /** Returns the time for which the lease and the longest hold are sure to last, or zero if it is not held. */
@@ -112,14 +77,7 @@ public final class Grant implements AutoCloseable {
      * Each callback runs on a thread of its own, and may block.
      */
     public void onLoss(Runnable callback) {
-        Objects.requireNonNull(callback, "callback");
-        synchronized (mutex) {
-            if (loss != null) {
-                Threads.CALLBACKS.execute(callback);
-            } else if (!closed) {
-                callbacks.add(callback);
-            }
-        }
+        state.onLoss(Objects.requireNonNull(callback, "callback"));
     }
 
     /**
@@ -127,11 +85,7 @@ public final class Grant implements AutoCloseable {
      * {@link #close}. If the thread closes the grant after this interrupt, that clears its interrupt flag.
      */
     public void interruptOnLoss() {
-        synchronized (mutex) {
-            if (!closed && toInterrupt.add(Thread.currentThread()) && loss != null) {
-                interrupt(Thread.currentThread());
-            }
-        }
+        state.interruptOnLoss();
     }
 
     /**
@@ -143,7 +97,7 @@ public final class Grant implements AutoCloseable {
      */
     @Override
     public void close() {
-        if (startClose()) {
+        if (state.startClose()) {
             session.closeAndWait(Clock.FOREVER);
         }
     }
@@ -151,7 +105,7 @@ public final class Grant implements AutoCloseable {
     /** Like {@link #close}, but does not block. Cancelling the future does not stop the release. */
     public CompletableFuture<Void> closeAsync() {
         try {
-            return startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
+            return state.startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
                     : CompletableFuture.completedFuture(null);
         } catch (LockLostException e) {
             return CompletableFuture.failedFuture(e);
@@ -163,26 +117,9 @@ public final class Grant implements AutoCloseable {
         return "Grant" + tokens;
     }
 
-    /** Tells the holder to stop, as a loss does, but leaves the renewals running. */
-    void cancel(String reason) {
-        lose(session.lost(Reason.RELEASED, reason));
-    }
-
     /** Ends the lease of a lost grant, which may still block the lock. A later {@link #close} still throws. */
     void revokeLost() {
         session.closeAndWait(Session.CLEANUP_WAIT);
-    }
-
-    /** Like {@link #isHeld}, but it announces no loss, and so never blocks. */
-    boolean isLeased() {
-        return !closed && loss == null && !session.evicted.fired() && session.remaining() > 0;
-    }
-
-    boolean wasLost() {
-        isHeld();
-        synchronized (mutex) {
-            return loss != null;
-        }
     }
 
     /** Passes the grant to the application. If it is already lost, this releases it and throws. */
@@ -197,57 +134,6 @@ public final class Grant implements AutoCloseable {
 
     /** Releases a grant that the application has not received. */
     void abandon() {
-        closed = true;
-        session.abandon();
-    }
-
-    /** Starts the release, and returns false if an earlier call has. */
-    private boolean startClose() {
-        isHeld();
-        synchronized (mutex) {
-            if (closed) {
-                return false;
-            }
-            closed = true;
-            callbacks.clear();
-            if (interrupted.contains(Thread.currentThread())) {
-                Thread.interrupted();
-            }
-        }
-        session.close();
-        if (loss != null) { // waiting for an unreachable cluster would only delay the exception
-            throw LockLostException.from(loss);
-        }
-        return true;
-    }
-
-    private void lose(LatchkeyException cause) {
-        synchronized (mutex) {
-            if (closed || loss != null) {
-                return;
-            }
-            loss = LockLostException.from(cause);
-            boolean release = loss.holdLimitReached();
-            AtomicInteger pending = new AtomicInteger(callbacks.size() + 1);
-            Runnable told = () -> {
-                if (pending.decrementAndGet() == 0 && release) {
-                    Threads.onTimer(STOP_TIME, session::close);
-                }
-            };
-            callbacks.forEach(callback -> Threads.CALLBACKS.execute(() -> {
-                told.run();
-                callback.run();
-            }));
-            callbacks.clear();
-            toInterrupt.forEach(this::interrupt);
-            told.run();
-        }
-    }
-
-    private void interrupt(Thread thread) {
-        if (!thread.isInterrupted()) { // close must not clear somebody else's interrupt
-            interrupted.add(thread);
-            thread.interrupt();
-        }
+        state.abandon();
     }
 }

@@ -14,7 +14,7 @@ final class Nesting {
     record Identity(Thread thread, String clientId) {
     }
 
-    record Held(List<String> names, LockOptions options, Grant grant) {
+    record Held(List<String> names, LockOptions options, GrantState state) {
     }
 
     Nesting(Transport transport) {
@@ -79,7 +79,7 @@ final class Nesting {
 
     private List<LockOptions> own(Identity identity, String name) {
         return held.getOrDefault(identity, Set.of()).stream()
-                .filter(outer -> outer.names().contains(name) && outer.grant().isLeased()).map(Held::options).toList();
+                .filter(outer -> outer.names().contains(name) && outer.state().isLeased()).map(Held::options).toList();
     }
 
     private static DeadlockException deadlock(Identity identity, String name, String obstacle) {

@@ -49,7 +49,7 @@ final class Term<T, E extends Exception> {
                 }
             }
         } catch (InterruptedException e) {
-            grant.cancel("the thread that called lead was interrupted");
+            grant.state.cancel("the thread that called lead was interrupted");
             do {
                 Threads.awaitUninterruptibly(returned, Clock.now() + EXIT_POLL);
             } while (returned.getCount() > 0 && !exits(thread));
@@ -89,7 +89,7 @@ final class Term<T, E extends Exception> {
             failure = e;
         }
         try {
-            completed = failure instanceof Error || !grant.wasLost();
+            completed = failure instanceof Error || !grant.state.wasLost();
             if (!completed && failure != null) {
                 boolean expected = failure instanceof InterruptedException || failure instanceof LockLostException;
                 Threads.log(expected ? Level.DEBUG : Level.WARNING, "a leader's task failed after its term ended",
