@@ -29,7 +29,7 @@
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>
     <!-- Only the tests need these modules. -->
-    <test.modules>java.compiler,java.net.http,java.sql,jdk.httpserver</test.modules>
+    <test.modules>java.compiler,java.logging,java.net.http,java.sql,jdk.httpserver</test.modules>
     <!-- These tests need a server. The profile "server" adds them. -->
     <excludedGroups>server</excludedGroups>
   </properties>

@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import java.lang.ref.Reference;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
@@ -97,7 +98,7 @@ public final class Grant implements AutoCloseable {
      */
     @Override
     public void close() {
-        if (state.startClose()) {
+        if (startClose()) {
             session.closeAndWait(Clock.FOREVER);
         }
     }
@@ -105,7 +106,7 @@ public final class Grant implements AutoCloseable {
     /** Like {@link #close}, but does not block. Cancelling the future does not stop the release. */
     public CompletableFuture<Void> closeAsync() {
         try {
-            return state.startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
+            return startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
                     : CompletableFuture.completedFuture(null);
         } catch (LockLostException e) {
             return CompletableFuture.failedFuture(e);
@@ -129,11 +130,20 @@ public final class Grant implements AutoCloseable {
             abandon();
             check();
         }
+        LeakWatch.start(this);
         return this;
     }
 
     /** Releases a grant that the application has not received. */
     void abandon() {
         state.abandon();
+    }
+
+    private boolean startClose() {
+        try {
+            return state.startClose();
+        } finally {
+            Reference.reachabilityFence(this); // a grant that is about to be closed must not look like a leak
+        }
     }
 }

@@ -35,6 +35,7 @@ final class Session {
     private static final long RENEWAL_POLL = 20 * Clock.MILLISECOND;
 
     final String id;
+    final String subject;
     /** Fires when renewals stop. Its listeners must not block. */
     final Signal ended = new Signal();
     /** Fires when the client starts to close or the owner has ended, before the lease is revoked. */
@@ -44,7 +45,6 @@ final class Session {
 
     private final Transport transport;
     private final List<String> names;
-    private final String subject;
     private final long ttl;
     private final long interval;
     /** The cause of {@link #ended} after a release. */
@@ -279,6 +279,7 @@ final class Session {
     }
 
     private void expire() {
+        LeakWatch.report();
         if (!checkExpiry()) {
             // All sessions share one wake-up.
             Threads.onTimer(Math.min(remaining(), CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL), this::expire);

@@ -74,13 +74,22 @@ final class Workers {
     }
 
     private void work() {
-        for (Runnable task = take(); task != null; task = take()) {
-            Thread.interrupted(); // a task must not inherit an interrupt
-            Threads.guard(task);
+        while (runNext()) {
             synchronized (this) {
                 busy--;
             }
         }
+    }
+
+    /** Is a method of its own, so that an idle thread keeps no reference to its last task, which may have a grant. */
+    private boolean runNext() {
+        Runnable task = take();
+        if (task == null) {
+            return false;
+        }
+        Thread.interrupted(); // a task must not inherit an interrupt
+        Threads.guard(task);
+        return true;
     }
 
     /** Returns null if the thread is to end. */
