@@ -9,7 +9,9 @@ import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -109,6 +111,26 @@ public final class LatchkeyClient implements AutoCloseable {
             Duration wait) {
         return locks.tryAcquireAsync(Locks.checkNames(names), options,
                 Clock.nanos(Objects.requireNonNull(wait, "wait")));
+    }
+
+    /** Like {@link #withLockAsync(String, LockOptions, Function)}, for an exclusive lock. */
+    public <T> CompletableFuture<T> withLockAsync(String name, Duration ttl,
+            Function<? super Grant, ? extends CompletionStage<T>> work) {
+        return withLockAsync(name, LockOptions.ttl(ttl), work);
+    }
+
+    /**
+     * Acquires a lock without blocking, calls {@code work} on another thread, and releases the lock when the work's
+     * stage completes or the function throws. The future then gets the work's result. If the work succeeded but the
+     * lock was lost, the future fails with {@link LockLostException}.
+     *
+     * <p>Cancelling or completing the future, as {@code orTimeout} does, ends the wait for the lock. Work that has
+     * started continues, and keeps the lock until its stage completes.
+     */
+    public <T> CompletableFuture<T> withLockAsync(String name, LockOptions options,
+            Function<? super Grant, ? extends CompletionStage<T>> work) {
+        Objects.requireNonNull(work, "work");
+        return AsyncScope.start(acquireAsync(name, options), work);
     }
 
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for a name. It makes no request. */
