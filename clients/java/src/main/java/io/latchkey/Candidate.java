@@ -24,6 +24,8 @@ public final class Candidate implements AutoCloseable {
     private volatile Grant term;
     private volatile boolean closed;
     private volatile LatchkeyException failure;
+    /** Null unless the callback is running. */
+    private volatile Thread callbackThread;
     /** The callback's last argument. Only its thread uses this. */
     private OptionalLong reported = OptionalLong.empty();
 
@@ -74,7 +76,10 @@ public final class Candidate implements AutoCloseable {
         }
     }
 
-    /** Stops leading at once, and then resigns and joins the end of the queue in the background. A standby stays. */
+    /**
+     * Stops leading at once, and does not block. After the callback has returned from the end of the term, or after
+     * one TTL, the candidate resigns and joins the end of the queue. A standby keeps its position.
+     */
     public void stepDown() {
         Grant current = term;
         if (current != null) {
@@ -93,12 +98,15 @@ public final class Candidate implements AutoCloseable {
         ended.add(() -> failure().ifPresent(cause -> Threads.CALLBACKS.execute(() -> callback.accept(cause))));
     }
 
-    /** Resigns or leaves the queue. It works on an interrupted thread, and is idempotent. */
+    /**
+     * Resigns as {@link #stepDown} does, or leaves the queue, and ends the candidate. It waits for that, unless the
+     * callback is the caller. It works on an interrupted thread, and is idempotent.
+     */
     @Override
     public void close() {
         closed = true;
         thread.interrupt();
-        ended.await(Long.MAX_VALUE);
+        Resignation.await(ended, this::worker);
     }
 
     Candidate start() {
@@ -123,6 +131,8 @@ public final class Candidate implements AutoCloseable {
     }
 
     private Void lead(Grant grant) throws InterruptedException {
+        Session session = grant.session;
+        session.outlast(this::worker);
         term = grant;
         wake();
         changes.send(this::report);
@@ -131,8 +141,17 @@ public final class Candidate implements AutoCloseable {
             return null;
         } finally {
             changes.send(this::report);
-            changes.flush(); // a prompt callback returns before the next leader starts
+            changes.send(unused -> session.close());
+            Resignation.limit(session);
+            session.closing.await(Long.MAX_VALUE);
         }
+    }
+
+    /** Returns the thread that delays a resignation, or null. */
+    private Thread worker() {
+        Thread running = callbackThread;
+        // System.exit waits for the shutdown hooks, and the caller may be one of them.
+        return running != null && Threads.exits(running) ? Thread.currentThread() : running;
     }
 
     /** Brings the callback up to date. One that has blocked thus skips the terms that have ended meanwhile. */
@@ -140,7 +159,9 @@ public final class Candidate implements AutoCloseable {
         for (OptionalLong token = token(); !token.equals(reported); token = token()) {
             reported = reported.isPresent() ? OptionalLong.empty() : token;
             Thread.interrupted(); // a call must not inherit an interrupt
+            callbackThread = Thread.currentThread();
             Threads.guard(() -> callback.accept(reported));
+            callbackThread = null;
         }
     }
 

@@ -170,7 +170,8 @@ public final class LatchkeyClient implements AutoCloseable {
      * Like {@link #elect(String, String, Duration)}, with a callback.
      *
      * @param onChange alternately gets a term's fencing token and, after that term, an empty value. It runs on another
-     *     thread, one call at a time, and may block, throw or use the candidate.
+     *     thread, one call at a time, and may block, throw or use the candidate. The candidate resigns only after
+     *     both calls of a term have returned, but waits for at most {@code ttl}.
      */
     public Candidate elect(String election, String value, Duration ttl, Consumer<OptionalLong> onChange) {
         Election helper = new Election(transport, sessions, election);
@@ -200,11 +201,13 @@ public final class LatchkeyClient implements AutoCloseable {
      * Fails the calls in progress, stops the leaders' tasks and releases all locks. Their holders see a loss.
      * It waits for at most the request timeout, and on an old cluster first for each {@link LockOptions#holdAtLeast}.
      * It works on an interrupted thread, and is idempotent.
+     *
+     * <p>A leader resigns only after its task or callback has returned, and this call also waits for that, for at most
+     * one TTL of the election. If that task or callback is the caller, the resignation follows in the background.
      */
     @Override
     public void close() {
         sessions.close();
-        transport.close();
     }
 
     /** The settings of a client. */

@@ -10,7 +10,6 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -36,20 +35,21 @@ final class Session {
 
     final String id;
     final String subject;
+    final long ttl;
     /** Fires when renewals stop. Its listeners must not block. */
     final Signal ended = new Signal();
     /** Fires when the client starts to close or the owner has ended, before the lease is revoked. */
     final Signal evicted = new Signal();
+    /** Fires at the first call of {@link #close()}. */
+    final Signal closing = new Signal();
     /** Fires when the revocation has succeeded or was given up. */
     final Signal closed = new Signal();
 
     private final Transport transport;
     private final List<String> names;
-    private final long ttl;
     private final long interval;
     /** The cause of {@link #ended} after a release. */
     private final Supplier<LatchkeyException> released = () -> lost(Reason.RELEASED, "it was released");
-    private final AtomicBoolean closing = new AtomicBoolean();
     /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
     private final Set<Request> denied = new HashSet<>();
     /** The send time of the last renewal that the server accepted. It is used on the loop. */
@@ -61,8 +61,8 @@ final class Session {
     private boolean mayHaveMinimum;
     /** If set, the only thread that can release the lock. */
     private volatile Thread owner;
-    /** If set, a leader's task. The lease must outlast it. */
-    private volatile Thread task;
+    /** If set, it returns the thread that runs a leader's work, or null. The lease must outlast that work. */
+    private volatile Supplier<Thread> worker;
 
     /** The send time of the last renewal that counts. Invariant: it stays once a granted session has run out. */
     private long renewed;
@@ -149,8 +149,13 @@ final class Session {
         owner = thread;
     }
 
-    void outlast(Thread thread) {
-        task = thread;
+    void outlast(Supplier<Thread> thread) {
+        worker = thread;
+    }
+
+    /** Waits until an evicted leader's work has stopped. It returns false if that work waits for the caller. */
+    boolean awaitWork() {
+        return worker == null || Resignation.await(closing, () -> worker.get());
     }
 
     /** Repeats a read as often as the renewal, and ends the session if the result fails the test. */
@@ -207,7 +212,7 @@ final class Session {
     /** Stops the renewals. The lease is not revoked before the holder has had time to stop. */
     private void lose(LockLostException cause) {
         ended.fire(() -> LockLostException.from(cause));
-        if (!closing.get()) {
+        if (!closing.fired()) {
             Future<?> timer = Threads.onTimer(ttl, () -> closed.fire(released));
             closed.add(() -> timer.cancel(false));
         }
@@ -215,7 +220,7 @@ final class Session {
 
     /** After the shortest hold, stops the renewals and revokes the lease in the background. It is idempotent. */
     void close() {
-        if (closing.getAndSet(true)) {
+        if (!closing.fire(released)) {
             return;
         }
         long remainder = keepUntil - Clock.now();
@@ -264,10 +269,11 @@ final class Session {
     /** Closes the session because its client closes. A leader closes it itself, after its task has returned. */
     void evict() {
         evicted.fire(() -> lost(Reason.RELEASED, "the client was closed"));
-        Thread running = task;
-        if (running == null || running == Thread.currentThread()) {
+        if (worker == null) {
             failWaiter(LatchkeyException::closed);
             close();
+        } else {
+            Resignation.limit(this);
         }
     }
 

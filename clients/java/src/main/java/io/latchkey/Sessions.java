@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -31,7 +32,10 @@ final class Sessions {
         });
     }
 
-    /** Closes all sessions. It waits for their shortest holds, and then for at most the request timeout. */
+    /**
+     * Closes all sessions, and then the transport. It waits for the shortest holds and the leaders' work, and then for
+     * at most the request timeout. If a leader's work waits for the caller, the close finishes in the background.
+     */
     void close() {
         closing.fire(LatchkeyException::closed);
         List<Session> all;
@@ -40,10 +44,24 @@ final class Sessions {
         }
         all.forEach(Session::evict);
         all.forEach(Session::awaitShortestHold);
-        long deadline = Clock.now() + transport.timeout;
+        finishClose(all);
+    }
+
+    private void finishClose(List<Session> all) {
+        List<Session> stopped = new ArrayList<>();
+        List<Session> working = new ArrayList<>();
         for (Session session : all) {
+            (session.awaitWork() ? stopped : working).add(session);
+        }
+        long deadline = Clock.now() + transport.timeout;
+        for (Session session : stopped) {
             session.closed.await(deadline);
-            session.ended.fire(LatchkeyException::closed); // a leader's task may still be running
+            session.ended.fire(LatchkeyException::closed); // no renewal may outlast the transport
+        }
+        if (working.isEmpty()) {
+            transport.close();
+        } else {
+            working.get(0).closing.add(() -> Threads.CALLBACKS.execute(() -> finishClose(working)));
         }
     }
 

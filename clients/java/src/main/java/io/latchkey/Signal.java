@@ -11,18 +11,19 @@ final class Signal {
     private final Set<Runnable> listeners = new LinkedHashSet<>();
     private volatile Supplier<LatchkeyException> cause;
 
-    /** Runs the listeners on this thread, unless the signal has already fired. */
-    void fire(Supplier<LatchkeyException> exception) {
+    /** Runs the listeners on this thread, or returns false if the signal has already fired. */
+    boolean fire(Supplier<LatchkeyException> exception) {
         List<Runnable> waiting;
         synchronized (this) {
             if (cause != null) {
-                return;
+                return false;
             }
             cause = exception;
             waiting = List.copyOf(listeners);
             listeners.clear();
         }
         waiting.forEach(Runnable::run);
+        return true;
     }
 
     boolean fired() {
@@ -58,8 +59,10 @@ final class Signal {
     /** Waits for the signal until a deadline. An interrupt does not end the wait, and stays pending. */
     void await(long deadline) {
         CountDownLatch latch = new CountDownLatch(1);
-        add(latch::countDown);
+        Runnable open = latch::countDown;
+        add(open);
         Threads.awaitUninterruptibly(latch, deadline);
+        remove(open);
     }
 
     synchronized void remove(Runnable listener) {

@@ -3,7 +3,6 @@ package io.latchkey;
 import java.lang.System.Logger.Level;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
-import java.util.stream.Stream;
 
 /**
  * One run of a leader's task. The task has a thread of its own, so that the interrupt for a loss cannot be confused
@@ -32,7 +31,7 @@ final class Term<T, E extends Exception> {
     /** Runs the task until it returns, even after an interrupt. Returns {@link #completed}. */
     boolean run(String threadName) throws InterruptedException {
         Thread thread = new Thread(this::work, threadName);
-        session.outlast(thread);
+        session.outlast(() -> thread);
         try {
             thread.start();
         } catch (OutOfMemoryError e) { // the process is at its thread limit, so another candidate should lead
@@ -44,7 +43,7 @@ final class Term<T, E extends Exception> {
         try {
             ending.await();
             while (!returned.await(EXIT_POLL, TimeUnit.NANOSECONDS)) {
-                if (exits(thread)) {
+                if (Threads.exits(thread)) {
                     throw new LatchkeyException("the leader's task called System.exit");
                 }
             }
@@ -52,7 +51,7 @@ final class Term<T, E extends Exception> {
             grant.state.cancel("the thread that called lead was interrupted");
             do {
                 Threads.awaitUninterruptibly(returned, Clock.now() + EXIT_POLL);
-            } while (returned.getCount() > 0 && !exits(thread));
+            } while (returned.getCount() > 0 && !Threads.exits(thread));
             session.closeAndWait(Clock.FOREVER);
             throw e;
         }
@@ -73,11 +72,6 @@ final class Term<T, E extends Exception> {
             throw (E) failure;
         }
         return value;
-    }
-
-    /** Reports whether a thread is in System.exit. It never returns, and waits for hooks that may wait for it. */
-    private static boolean exits(Thread thread) {
-        return Stream.of(thread.getStackTrace()).anyMatch(frame -> frame.getClassName().equals("java.lang.Shutdown"));
     }
 
     private void work() {

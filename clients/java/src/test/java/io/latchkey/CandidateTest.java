@@ -46,7 +46,7 @@ class CandidateTest extends WithServer {
     }
 
     @Test
-    void callbackThatBlocksAndThrowsDelaysNothing() throws Exception {
+    void callbackThatBlocksAndThrowsSkipsTerms() throws Exception {
         Semaphore hang = new Semaphore(0);
         Candidate candidate = client.elect(name, "", SHORT_TTL, token -> {
             changes.add(token.orElse(0));
@@ -76,7 +76,7 @@ class CandidateTest extends WithServer {
         }));
         eventually(() -> changes.size() == 4);
         assertEquals(List.of(1, 0, 1, 0), changes.stream().map(Long::signum).toList());
-        assertEquals(Optional.empty(), client.leader(name));
+        eventually(() -> client.leader(name).isEmpty());
     }
 
     @Test
