@@ -120,6 +120,9 @@ final class Endpoint {
         return http.post(route, request, authorization, reply -> false).thenApply(reply -> {
             byte[] body = reply.body();
             Response response = new Response(reply.status(), Json.parse(body), sent);
+            if (request.isTooLargeFor(response)) {
+                return response;
+            }
             if (!request.isGenuine(response)) {
                 String start = new String(body, 0, Math.min(body.length, 200), StandardCharsets.UTF_8);
                 String message = "not a Latchkey response to " + request.path() + ": HTTP status " + reply.status()

@@ -19,6 +19,8 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
     private static final String LOGIN = "/v3/auth/authenticate";
+    /** An endpoint that rejects a body of this many bytes is broken, and another one may work. */
+    private static final int SMALL_BODY = 1024;
 
     Request(String path, ObjectNode body, Predicate<JsonNode> success) {
         this(path, body, success, Window.Rank.INITIAL);
@@ -130,6 +132,12 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
     /** Returns the request for a server that does not know the field. */
     Request withoutKeepPosition() {
         return new Request(path, body.deepCopy().without(KEEP_POSITION), success, rank);
+    }
+
+    /** Reports whether the server or a proxy has rejected this request's size, which no retry can change. */
+    boolean isTooLargeFor(Response response) {
+        return (response.tooLarge() || response.status() == Response.CONTENT_TOO_LARGE)
+                && body.toString().getBytes(StandardCharsets.UTF_8).length > SMALL_BODY;
     }
 
     /** Reports whether Latchkey could have sent this response. */

@@ -10,6 +10,7 @@ import java.util.Set;
  */
 record Response(int status, JsonNode body, long sent) {
     static final String WRONG_PASSWORD = "etcdserver: authentication failed";
+    static final int CONTENT_TOO_LARGE = 413;
 
     private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
     /** These depend on the settings of one node or proxy, and say nothing about a lock. */
@@ -37,6 +38,12 @@ record Response(int status, JsonNode body, long sent) {
                 || code() != null && MISROUTED.contains(code());
     }
 
+    /** Reports whether the gateway has rejected the request's size. These messages lack Latchkey's prefixes. */
+    boolean tooLarge() {
+        return status >= 400 && (message().contains("message larger than max")
+                || message().contains("http: request body too large"));
+    }
+
     boolean needsLogin() {
         return status == 401 || NEEDS_LOGIN.contains(message());
     }
@@ -58,6 +65,11 @@ record Response(int status, JsonNode body, long sent) {
     JsonNode require() {
         if (status == 200) {
             return body;
+        }
+        if (tooLarge() || status == CONTENT_TOO_LARGE && code() == null) {
+            String detail = message().isEmpty() ? "HTTP status " + status : message();
+            throw new LatchkeyException("the request is too large for the server or a proxy (" + detail
+                    + "); use a shorter value, name or metadata");
         }
         throw denied() ? new PermissionDeniedException(message(), code()) : new LatchkeyException(message(), code());
     }

@@ -53,7 +53,7 @@ final class TlsWire extends Wire {
             if (unsent.hasRemaining()) {
                 channel.write(unsent);
             }
-            if (unsent.hasRemaining()) {
+            if (mustWriteFirst()) {
                 break;
             }
             HandshakeStatus status = engine == null ? HandshakeStatus.NEED_TASK : engine.getHandshakeStatus();
@@ -62,7 +62,7 @@ final class TlsWire extends Wire {
                 verifyName();
             }
             if (status == HandshakeStatus.NEED_WRAP
-                    || status == HandshakeStatus.NOT_HANDSHAKING && output.hasRemaining()) {
+                    || status == HandshakeStatus.NOT_HANDSHAKING && output.hasRemaining() && !unsent.hasRemaining()) {
                 if (engine.wrap(unverified ? NOTHING : output, SCRATCH.clear())
                         .getStatus() != SSLEngineResult.Status.OK) {
                     return null;
@@ -92,7 +92,13 @@ final class TlsWire extends Wire {
         if (!work.isDone()) {
             return 0;
         }
-        return unsent.hasRemaining() ? SelectionKey.OP_WRITE : SelectionKey.OP_READ;
+        return mustWriteFirst() ? SelectionKey.OP_WRITE : super.interest(unsent);
+    }
+
+    /** Outside a handshake, a blocked write must not stop the reads: a server rejects a large request unread. */
+    private boolean mustWriteFirst() {
+        return unsent.hasRemaining()
+                && !(established && engine.getHandshakeStatus() == HandshakeStatus.NOT_HANDSHAKING);
     }
 
     /** Decrypts a record if there is one, and returns false at the end of the stream. */

@@ -99,6 +99,16 @@ class ResponsesTest {
     }
 
     @Test
+    void sizeLimitOfAProxyIsPermanentForALargeRequest() throws Exception {
+        status = 413;
+        body = "<html>";
+        withEndpoint(endpoint -> {
+            assertThrows(LatchkeyException.class, send(endpoint, Request.create("a", "x".repeat(5000), 1))::require);
+            assertThrows(RetryException.class, () -> send(endpoint, QUERY));
+        });
+    }
+
+    @Test
     void rejectedOriginIsNoLoss() throws Exception {
         status = 403;
         body = "{\"error\":\"latchkey: no\",\"error_code\":\"origin_not_allowed\"}";

@@ -110,6 +110,23 @@ class SecurityTest {
     }
 
     @Test
+    void readsARejectionWhileItsWriteIsBlocked() {
+        try (LatchkeyClient client = builder().login("worker", "secret").build()) {
+            LimitsTest.expectTooLarge(
+                    Job.start(() -> client.lead("jobs/large", "x".repeat(24 << 20), Server.PATIENCE, Grant::token)));
+        }
+    }
+
+    @Test
+    void absoluteNameMatchesTheCertificate() throws Exception {
+        NamesTest.hosts("127.0.0.1 secure.test.");
+        try (LatchkeyClient client =
+                LatchkeyClient.builder("secure.test.:" + server.port).tls(tls).login("worker", "secret").build()) {
+            client.lock("jobs/absolute", Server.PATIENCE).close();
+        }
+    }
+
+    @Test
     void endpointsShareOneLogin() throws Exception {
         AtomicInteger logins = new AtomicInteger();
         Login login = new Login(() -> {

@@ -1,0 +1,36 @@
+package io.latchkey;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+
+class LimitsTest extends WithServer {
+    private static final Duration TTL = Duration.ofMinutes(2);
+
+    /** A different layer of the server rejects each size. */
+    @Test
+    void oversizedValueEndsACampaign() throws Exception {
+        for (int kibibytes : List.of(1600, 2200, 16_000)) {
+            String value = "x".repeat(kibibytes << 10);
+            expectTooLarge(Job.start(() -> client.lead(name, value, TTL, Grant::token)));
+        }
+        expectTooLarge(Job.start(() -> client.elect(name, "x".repeat(2200 << 10), TTL).awaitLeadership()));
+    }
+
+    @Test
+    void oversizedNameEndsAnObserver() {
+        expectTooLarge(Job.start(() -> {
+            client.observeLeader("x".repeat(1100 << 10), leader -> { });
+            return null;
+        }));
+    }
+
+    static void expectTooLarge(Job<?> job) {
+        LatchkeyException failure = job.failure(LatchkeyException.class);
+        assertEquals(LatchkeyException.class, failure.getClass());
+        assertTrue(failure.getMessage().contains("too large"), failure::getMessage);
+    }
+}
