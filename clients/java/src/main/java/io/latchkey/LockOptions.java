@@ -24,7 +24,8 @@ public final class LockOptions {
 
         Bounds {
             if (least > most) {
-                throw new IllegalArgumentException("holdAtLeast must not exceed holdAtMost");
+                throw new IllegalArgumentException("holdAtLeast (" + Duration.ofNanos(least)
+                        + ") must not exceed holdAtMost (" + Duration.ofNanos(most) + ")");
             }
         }
 
@@ -63,7 +64,8 @@ public final class LockOptions {
     /** Takes {@code count} permits from a semaphore. All clients must pass the same capacity. */
     public LockOptions permits(int count, int semaphoreCapacity) {
         if (count < 1 || count > semaphoreCapacity) {
-            throw new IllegalArgumentException("permits must be from 1 to the capacity");
+            throw new IllegalArgumentException(
+                    "permits must be from 1 to the capacity (" + semaphoreCapacity + "), but is " + count);
         }
         return new LockOptions(ttl, clientId, shared, count, semaphoreCapacity, metadata, bounds);
     }
@@ -89,11 +91,11 @@ public final class LockOptions {
 
     /**
      * Keeps the lock unavailable for this long after the grant, however its holder ends. If the cluster is too old for
-     * that, closing the grant or the client waits for the remainder.
+     * that, or the duration exceeds 365 days, closing the grant or the client waits for the remainder.
      */
     public LockOptions holdAtLeast(Duration duration) {
         if (Objects.requireNonNull(duration, "holdAtLeast").isNegative()) {
-            throw new IllegalArgumentException("holdAtLeast must not be negative");
+            throw new IllegalArgumentException("holdAtLeast must not be negative, but is " + duration);
         }
         Bounds changed = new Bounds(Clock.nanos(duration), bounds.most());
         return new LockOptions(ttl, clientId, shared, permits, capacity, metadata, changed);
@@ -109,7 +111,7 @@ public final class LockOptions {
     static long positive(Duration duration, String what) {
         long nanos = Clock.nanos(Objects.requireNonNull(duration, what));
         if (nanos == 0) {
-            throw new IllegalArgumentException(what + " must be positive");
+            throw new IllegalArgumentException(what + " must be positive, but is " + duration);
         }
         return nanos;
     }

@@ -62,7 +62,7 @@ final class Retry extends Attempts {
             }
         }
         if (now >= deadline) {
-            throw transport.unavailable(deadline - began, lastCode);
+            throw transport.unavailable(began, deadline - began, lastCode);
         }
         updateSlot(now);
         return Math.min(slot.state == Window.State.ADMITTED ? withSlot(now) : withoutSlot(now), deadline);

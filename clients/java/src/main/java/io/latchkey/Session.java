@@ -55,6 +55,8 @@ final class Session {
     /** The send time of the last renewal that the server accepted. It is used on the loop. */
     private long accepted;
     private volatile Request renewal;
+    /** The suffix of an expiry's message. It is empty unless an attempt has failed since the last renewal. */
+    private volatile String lastFailure = "";
     /** A minimum hold applies only if the application has received the grant. */
     private volatile boolean received;
     /** Whether the server may have started a minimum, even if no grant has arrived. It is used on the loop. */
@@ -128,7 +130,7 @@ final class Session {
             return CompletableFuture.completedFuture(null);
         }
         if (Clock.now() - since > transport.timeout) {
-            throw transport.unavailable(transport.timeout, null);
+            throw transport.unavailable(since, transport.timeout, null);
         }
         return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since));
     }
@@ -170,7 +172,7 @@ final class Session {
                 if (Loop.cause(e) instanceof PermissionDeniedException cause) {
                     denied.add(request);
                     transport.failed(cause);
-                    reportFailure(cause);
+                    failed(cause);
                 } else if (e != null) {
                     Threads.log(Level.DEBUG, "cannot check " + subject + ": " + Loop.cause(e), null);
                 } else if (held.test(body)) {
@@ -199,7 +201,7 @@ final class Session {
     boolean checkExpiry() {
         if (remaining() == 0 && !ended.fired()) {
             lose(expiry() >= giveUpAt ? lost(Reason.HOLD_LIMIT, "holdAtMost elapsed") : lost(Reason.EXPIRED,
-                    "its lease was not renewed in time; last failure: " + transport.lastFailure()));
+                    "its lease was not renewed in time" + lastFailure));
         }
         return ended.fired();
     }
@@ -320,8 +322,9 @@ final class Session {
                 close();
             });
         }
-        Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(interval, null)));
-        transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::reportFailure)).thenAccept(response -> {
+        long started = Clock.now();
+        Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));
+        transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
             if (response.gone()) {
                 lose(lost(response, TAKEN));
                 return;
@@ -341,7 +344,7 @@ final class Session {
     /** Only the expiry of the lease ends the attempts. */
     private void renewAgain(Throwable failure) {
         if (failure instanceof LatchkeyException cause) {
-            reportFailure(cause);
+            failed(cause);
             if (remaining() == 0 && failWaiter(() -> cause)) {
                 return;
             }
@@ -352,8 +355,9 @@ final class Session {
     }
 
     private synchronized void extend() {
-        if (!granted || remaining() > 0 && denied.isEmpty()) {
-            renewed = Math.max(renewed, accepted);
+        if (accepted > renewed && (!granted || remaining() > 0 && denied.isEmpty())) {
+            renewed = accepted;
+            lastFailure = "";
         }
     }
 
@@ -367,6 +371,11 @@ final class Session {
             ended.fire(cause);
         }
         return ended.fired();
+    }
+
+    private void failed(LatchkeyException cause) {
+        lastFailure = "; last failure: " + cause.getMessage();
+        reportFailure(cause);
     }
 
     private void reportFailure(LatchkeyException cause) {

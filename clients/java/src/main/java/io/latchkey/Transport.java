@@ -26,7 +26,6 @@ class Transport {
     /** Fires when the transport is closed. */
     final Signal closed = new Signal();
     private final Events<LatchkeyListener> events;
-    private volatile String lastFailure = "no response";
 
     // The loop owns the fields below.
     final Pacing pacing = new Pacing();
@@ -36,6 +35,8 @@ class Transport {
     /** The one abandoned renewal that may still finish. */
     Future<?> draining = CompletableFuture.completedFuture(null);
     private final List<Endpoint> endpoints;
+    private String lastFailure;
+    private long failedAt = Long.MIN_VALUE;
 
     /** The listener may be null. */
     Transport(List<Endpoint> endpoints, LatchkeyListener listener, long timeout, long refresh) {
@@ -114,10 +115,12 @@ class Transport {
 
     void failed(int target, Throwable e) {
         lastFailure = endpoint(target) + ": " + (e.getMessage() == null ? e.toString() : e.getMessage());
+        failedAt = now();
     }
 
     void failed(Throwable e) {
         lastFailure = e.toString();
+        failedAt = now();
     }
 
     /** Sends the listener an event for each name. */
@@ -141,9 +144,10 @@ class Transport {
         return lastFailure;
     }
 
-    UnavailableException unavailable(long limit, String code) {
+    /** Describes a request that has timed out. A failure from before its start would mislead. */
+    UnavailableException unavailable(long started, long limit, String code) {
         return new UnavailableException("no endpoint completed the request within " + limit / Clock.MILLISECOND
-                + " ms; last failure: " + lastFailure, code);
+                + " ms; last failure: " + (failedAt >= started ? lastFailure : "no response"), code);
     }
 
     void close() {

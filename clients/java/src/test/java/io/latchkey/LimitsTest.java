@@ -28,6 +28,15 @@ class LimitsTest extends WithServer {
         }));
     }
 
+    @Test
+    void minimumAboveTheServersLimitIsLogged() throws Exception {
+        try (Logs logs = new Logs()) {
+            Grant grant = client.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofDays(366)));
+            server.forceRelease(name, grant.token()); // lets the client close
+            logs.await("WARNING", name, "holdAtLeast", "365 days");
+        }
+    }
+
     static void expectTooLarge(Job<?> job) {
         LatchkeyException failure = job.failure(LatchkeyException.class);
         assertEquals(LatchkeyException.class, failure.getClass());
