@@ -18,17 +18,9 @@ import org.junit.jupiter.api.Test;
 class MinimumHoldTest extends WithServer {
     private static final LockOptions HOUR = LONG.holdAtLeast(Duration.ofHours(1));
 
-    /** A new server rejects the field until it has set its cluster version. */
     @BeforeEach
     void awaitSupport() throws Exception {
-        eventually(() -> {
-            try {
-                return server.post("/api/v1/locks/acquire", "{'lock_key':'%s-probe','client_id':'a',"
-                        + "'lease_time_ms':2000,'hold_at_least_ms':1}", name).has(Request.MINIMUM);
-            } catch (AssertionError rejected) {
-                return false;
-            }
-        });
+        server.awaitMinimumHolds(name);
     }
 
     @Test

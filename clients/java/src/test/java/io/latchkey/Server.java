@@ -94,6 +94,18 @@ final class Server implements AutoCloseable {
         return tokens(name, "waiters");
     }
 
+    /** A new server rejects a minimum hold until it has set its cluster version. */
+    void awaitMinimumHolds(String name) throws Exception {
+        eventually(() -> {
+            try {
+                return post("/api/v1/locks/acquire", "{'lock_key':'%s-probe','client_id':'a',"
+                        + "'lease_time_ms':2000,'hold_at_least_ms':1}", name).has(Request.MINIMUM);
+            } catch (AssertionError rejected) {
+                return false;
+            }
+        });
+    }
+
     void forceRelease(String name, long fencingToken) throws Exception {
         post("/api/v1/locks/force-release", "{'lock_key':'%s','fencing_token':%s}", name, fencingToken);
     }
