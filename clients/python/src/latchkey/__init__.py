@@ -16,14 +16,17 @@ from ._errors import (
     NotAcquired,
     PermissionDenied,
     RequestError,
+    StaleToken,
     Unavailable,
 )
+from ._fence import FENCE_MIGRATION, check_fence
 from ._grant import AsyncGrant, Grant
 from ._listener import Listener
 from ._request import Holder, LockOptions
 from ._sync import Client
 
 __all__ = [
+    "FENCE_MIGRATION",
     "AsyncCandidate",
     "AsyncClient",
     "AsyncGrant",
@@ -41,5 +44,7 @@ __all__ = [
     "NotAcquired",
     "PermissionDenied",
     "RequestError",
+    "StaleToken",
     "Unavailable",
+    "check_fence",
 ]

@@ -43,6 +43,14 @@ class HoldLimitReached(LockLost):
     cause = "hold_limit"
 
 
+class StaleToken(Error):
+    """`check_fence` rejected `token`, because `resource` has seen the higher token `newest`."""
+
+    def __init__(self, message: str, resource: str = "", token: int = 0, newest: int = 0) -> None:
+        super().__init__(message)
+        self.resource, self.token, self.newest = resource, token, newest
+
+
 class Unavailable(Error):
     """No endpoint completed the request in time."""
 
