@@ -7,6 +7,8 @@ import itertools
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 from conftest import eventually, run_program
@@ -98,6 +100,39 @@ def test_thread_that_dies_after_acquire(server, client, name, caplog):
     in_thread(lambda: client.acquire(name, ttl=600))
     eventually(lambda: not server.tokens(name))
     eventually(lambda: f"releasing lock {name!r}" in caplog.text)
+
+
+def test_listener_learns_of_a_pool_that_has_shut_down(server, name):
+    listener = mock.create_autospec(latchkey.Listener, instance=True)
+    with latchkey.Client(server.address, listener=listener) as client:
+        with ThreadPoolExecutor() as pool:
+            assert pool.submit(client.acquire, name, ttl=600).result().token
+        eventually(lambda: listener.released.called)
+    assert [call[0] for call in listener.method_calls] == ["acquired", "abandoned", "released"]
+
+
+def test_collected_grant_is_logged_once(server, client, name, caplog):
+    client.acquire(name + "-released").release()
+    with client.lock(name + "-block"):
+        token = client.acquire(name, ttl=600).token
+        eventually(lambda: f"{name!r} was garbage-collected" in caplog.text)
+    assert server.tokens(name) == [token]
+    assert caplog.text.count(name) == 1
+
+
+def test_asyncio_still_reports_the_exception_of_a_failed_holder(server, name, caplog):
+    async def fail(client):
+        await client.acquire(name, ttl=600)
+        raise KeyError
+
+    async def main():
+        async with latchkey.AsyncClient(server.address) as client:
+            await asyncio.wait([asyncio.create_task(fail(client))])
+            await asyncio.to_thread(eventually, lambda: gc.collect() >= 0 and not server.tokens(name))
+
+    asyncio.run(main())
+    gc.collect()
+    assert "Task exception was never retrieved" in caplog.text
 
 
 def test_task_that_fails_and_loop_that_closes(server, name):

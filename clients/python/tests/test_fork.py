@@ -98,7 +98,7 @@ os._exit(0)
 def test_child_keeps_no_connection_of_its_parent(server, name):
     program = """
 client = latchkey.Client(address)
-client.acquire(name, ttl=600)
+grant = client.acquire(name, ttl=600)
 sockets = list(client._core.engine.descriptors._sockets)
 fork()
 report("open", lambda: any(one.fileno() >= 0 for one in sockets))

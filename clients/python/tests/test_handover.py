@@ -1,4 +1,4 @@
-"""Locks that a task or a pool's thread acquires for other code."""
+"""Locks that a task or a pool's thread acquires for other code, which may work with only the token."""
 
 import asyncio
 import contextlib
@@ -65,7 +65,7 @@ ROUTES = {
 
 
 @pytest.mark.parametrize("route", [*ROUTES, "helper", "to_thread"])
-def test_lock_lasts_until_its_receiver_fails(server, client, other, name, route):
+def test_lock_outlasts_a_receiver_that_fails(server, client, other, name, route):
     async def receiver():
         if route == "helper":
             await asyncio.gather(helper(other, name))
@@ -73,35 +73,34 @@ def test_lock_lasts_until_its_receiver_fails(server, client, other, name, route)
             await asyncio.to_thread(client.acquire, name, ttl=600)
         else:
             await ROUTES[route](other.acquire(name, ttl=600))
-        await checks()
-        assert server.tokens(name)
         raise KeyError
 
     async def main():
         with contextlib.suppress(KeyError):
             await asyncio.create_task(receiver())
-        await until(lambda: not server.tokens(name))
+        await checks()
+        assert server.tokens(name)
 
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("route", ["gather", "TaskGroup"])
-def test_sibling_fails(server, other, name, route):
+def test_lock_outlasts_a_sibling_that_fails(server, other, name, route):
     async def fail():
-        await until(lambda: server.tokens(name))
-        await checks()
+        await until(lambda: any(session.tether.grant for session in other._core.sessions.copy()))
         raise KeyError
 
     async def main():
         with contextlib.suppress(KeyError, ExceptionGroup):
             await ROUTES[route](other.acquire(name, ttl=600), fail())
-        await until(lambda: not server.tokens(name))
+        await checks()
+        assert server.tokens(name)
 
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("route", ["shield", "wait", "gather", "to_thread", "pool", "threadsafe"])
-def test_grant_after_the_receiver_gave_up(server, client, other, name, route):
+def test_lock_outlasts_a_wait_that_was_given_up(server, client, other, name, route, caplog):
     async def give_up():
         loop = asyncio.get_running_loop()
         if route == "gather":
@@ -122,7 +121,9 @@ def test_grant_after_the_receiver_gave_up(server, client, other, name, route):
                 await give_up()
             await until(lambda: server.queue(name)["waiters"])
             await checks()
-        await until(lambda: not server.tokens(name))
+        await until(lambda: f"lock {name!r}" in caplog.text)  # the grant was collected
+        await checks()
+        assert server.tokens(name)
 
     with ThreadPoolExecutor(1) as pool:
         asyncio.run(main())
@@ -177,27 +178,29 @@ def test_healthy_holders_keep_their_locks(server, client, other, name):
         asyncio.run(main())
 
 
-@pytest.mark.parametrize("wrapped", [False, True])
-def test_task_is_awaited_after_its_gather_failed(server, other, name, wrapped):
-    async def fail(task):
-        await until(task.done)
-        raise KeyError
-
-    async def initialize():
-        task = asyncio.create_task(helper(other, name) if wrapped else other.acquire(name, ttl=600))
-        with contextlib.suppress(KeyError):
-            await asyncio.gather(task, fail(task))
-        await task
-
-    async def receiver():
-        await initialize()
-        await checks()
-        assert server.tokens(name)
-        raise KeyError
+def test_lock_outlasts_a_cancelled_handler(server, client, name):
+    async def handler(tokens):
+        tokens.put_nowait((await asyncio.to_thread(client.acquire, name, ttl=600)).token)
+        await asyncio.Event().wait()
 
     async def main():
-        with contextlib.suppress(KeyError):
-            await asyncio.create_task(receiver())
+        tokens = asyncio.Queue()
+        request = asyncio.create_task(handler(tokens))
+        token = await tokens.get()
+        request.cancel()
+        await asyncio.wait([request])
+        await checks()
+        assert server.tokens(name) == [token]
+
+    asyncio.run(main())
+
+
+def test_cancelled_acquire_releases_a_racing_grant(server, other, name):
+    async def main():
+        task = asyncio.create_task(other.acquire(name, ttl=600))
+        await asyncio.sleep(0)
+        eventually(lambda: server.tokens(name))
+        task.cancel()
         await until(lambda: not server.tokens(name))
 
     asyncio.run(main())

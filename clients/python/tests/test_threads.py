@@ -35,7 +35,7 @@ PATCHES = {
 @pytest.mark.parametrize("patch", PATCHES)
 def test_callbacks_run_in_a_child_and_at_exit(guarded, name, patch):
     program = """
-client.acquire(name, ttl=600)
+grant = client.acquire(name, ttl=600)
 if (child := os.fork()) == 0:
     with client, client.lock(name + "-child", hold_at_least=0.05):
         pass

@@ -29,6 +29,12 @@ class Listener:
     def released(self, name: str, held: float, /) -> None:
         """The holder released or abandoned the lock, or the client was closed."""
 
+    def abandoned(self, name: str, held: float, /) -> None:
+        """The client is about to release a lock that its holder can no longer release. `released` follows.
+
+        The grant was dropped and its thread has ended or its task has failed, or its block was interrupted.
+        """
+
     def lost(self, name: str, held: float, error: LockLost, /) -> None:
         """The lock was force-released, may have expired, or reached `hold_at_most`."""
 

@@ -35,7 +35,7 @@ DIAGNOSIS_TIMEOUT = 0.25
 TAKEN = "it was force-released, or its lease ended"
 HOLD_LIMIT = "it was held for hold_at_most"
 RELEASED = "it was released"
-ABANDONED = "its block was interrupted, its thread or task died, or nobody received its grant"
+ABANDONED = "its block was interrupted, or its grant was dropped and its thread ended or its task failed"
 # The reasons that the application did not bring about. None stands for a lease that ran out.
 LOSSES = (None, TAKEN, HOLD_LIMIT)
 
@@ -81,6 +81,7 @@ class Session:
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._revoking = False
         self._was_cut = False
+        self._leaked_checks = 0  # the checks that have found the grant collected
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
 
@@ -132,15 +133,10 @@ class Session:
             return
         if self._timer is not None:
             self._timer.cancel()
-        if self.lifetime.remaining() and not self._closing and self.tether.cut:
-            # The garbage collector clears weak references before it closes a generator, which then releases.
-            if self._was_cut:
-                self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
-                self.abandoned = True
-                self.close(ABANDONED)
-            self._was_cut = True
+        if self.lifetime.remaining() and not self._closing:
+            self._check_tether()
         if remaining := self.lifetime.remaining():
-            delay = CHECK_INTERVAL if self._was_cut else until_check()
+            delay = CHECK_INTERVAL if self._was_cut or self._leaked_checks == 1 else until_check()
             self._timer = self.engine.loop.call_later(min(remaining, delay), self._check)
             return
         if not self.ended.is_set:
@@ -153,6 +149,28 @@ class Session:
                 self._timer = self.engine.loop.call_later(CHECK_INTERVAL, self._check)
             else:  # the lease has expired
                 self._forget(self)
+
+    def _check_tether(self) -> None:
+        """Act at the second check: the collector clears weak references before a finalizer can release."""
+        if self.tether.cut:
+            if self._was_cut:
+                self._abandon()
+            self._was_cut = True
+        elif self.tether.leaked:
+            self._leaked_checks += 1
+            if self._leaked_checks == 2:
+                self.engine.warn(
+                    f"the grant of {self.claim.label} was garbage-collected, but the lock is still held; "
+                    "keep the grant and release it, or use a with block"
+                )
+
+    def _abandon(self) -> None:
+        self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
+        self.abandoned = True
+        if self.tokens:
+            name, held = self.claim.names[0], clock() - self._since
+            self._transport.events.emit(lambda listener: listener.abandoned(name, held))
+        self.close(ABANDONED)
 
     def _overdue(self) -> bool:
         """Whether the holder has reached `hold_at_most`. After a loss, it may still have the other locks."""
