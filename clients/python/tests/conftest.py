@@ -16,6 +16,7 @@ import pytest
 
 import latchkey
 from latchkey import _session
+from latchkey._flag import Flag
 from latchkey._responses import ACQUIRE
 
 PATIENCE = 60
@@ -233,6 +234,13 @@ def name():
 def fast_renewals(monkeypatch):
     """Makes a client notice a force-release at once."""
     monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 0.02)
+
+
+@pytest.fixture
+def short_resignations(monkeypatch):
+    """Makes a wait for a TTL of 600 s time out at once, while the lease lasts."""
+    wait = Flag.wait_async_for
+    monkeypatch.setattr(Flag, "wait_async_for", lambda flag, limit: wait(flag, 0 if limit == 600 else limit))
 
 
 @pytest.fixture

@@ -8,12 +8,7 @@ import pytest
 from conftest import PATIENCE, eventually, run_program
 
 import latchkey
-from latchkey import _candidate, _lifetime
-
-
-@pytest.fixture(autouse=True)
-def patient_resignations(monkeypatch):
-    monkeypatch.setattr(_candidate, "CALLBACK_TIMEOUT", PATIENCE)
+from latchkey import _lifetime
 
 
 def test_step_down_and_close(server, client, name):
@@ -48,8 +43,7 @@ def test_closed_standby_leaves_the_queue(server, client, name):
         assert server.queue(name)["waiters"] == []
 
 
-def test_callback_blocks_and_fails(server, client, name, fast_renewals, monkeypatch, caplog):
-    monkeypatch.setattr(_candidate, "CALLBACK_TIMEOUT", 0.01)
+def test_callback_blocks_and_fails(server, client, name, fast_renewals, short_resignations, caplog):
     changes, resume = queue.SimpleQueue(), threading.Event()
     candidate = client.elect(
         name, ttl=600, on_change=lambda token: (changes.put(token), resume.wait(), 1 / 0)
@@ -62,21 +56,6 @@ def test_callback_blocks_and_fails(server, client, name, fast_renewals, monkeypa
     resume.set()
     assert [changes.get(timeout=PATIENCE) for _ in range(2)] == [None, third]
     assert "ZeroDivisionError" in caplog.text
-
-
-@pytest.mark.parametrize("action", ["step_down", "close", "close the client"])
-def test_callback_resigns(server, client, name, action):
-    changes = []
-
-    def on_change(token):
-        if not changes:
-            getattr(candidate, action, client.close)()
-        changes.append(token)
-
-    with client.lock(name):
-        candidate = client.elect(name, ttl=600, on_change=on_change)
-    eventually(lambda: changes[1:2] == [None])
-    assert changes[0] not in server.tokens(name)
 
 
 def test_paused_process_does_not_lead(client, name, monkeypatch):

@@ -1,14 +1,13 @@
 """An election that runs in the background."""
 
 import asyncio
-import contextlib
 import copy
 import inspect
 import math
 from collections.abc import Callable, Iterator
 from typing import Self
 
-from ._caller import Caller
+from ._caller import Caller, current_candidate
 from ._core import Core
 from ._election import CAMPAIGN_PAUSE, Candidacy, is_transient
 from ._engine import log
@@ -21,8 +20,6 @@ from ._workers import Workers
 
 OnChange = Callable[[int | None], object]
 
-# Seconds for which a resignation waits for the callback, so that the work can stop first.
-CALLBACK_TIMEOUT = 1.0
 CLOSED = "the candidate is closed"
 
 
@@ -42,9 +39,9 @@ class BaseCandidate:
         self._closed = False
         self._changed = Flag()  # replaced at each change; read it before the state
         self._finished = Flag()
-        self._notifier: Caller | None = None  # the thread or task that runs the callback
         self._announced: int | None = None  # the argument of the latest callback
-        self._stopped: Flag | None = None  # set when the callback has handled the end of the latest term
+        self._stopped = Flag()  # set when the callback has handled the end of the latest term
+        self._stopped.set()
 
     @property
     def token(self) -> int | None:
@@ -59,7 +56,7 @@ class BaseCandidate:
         return self.token is not None
 
     def _start(self) -> None:
-        self._core.candidates.add(self._close)
+        self._core.candidates.add(self)
         self._engine.submit(lambda: self._engine.spawn(self._run()))
 
     async def _run(self) -> None:
@@ -74,7 +71,7 @@ class BaseCandidate:
             if self._session is not None:
                 await self._session.revoked.wait_async()
         finally:
-            self._core.candidates.discard(self._close)
+            self._core.candidates.discard(self)
             self._finished.set()
 
     async def _serve_term(self) -> None:
@@ -85,17 +82,16 @@ class BaseCandidate:
         self._publish()
         await self._await(session.ended)
         self._publish()
-        if self._stopped is not None:
-            await _wait(self._stopped, CALLBACK_TIMEOUT)
-        session.close(RELEASED)
+        self._engine.spawn(session.resign_after(self._stopped))
+        await self._await(session.revoking)
         if session.lifetime.reason != RELEASED:
             raise session.lost()
 
     async def _await(self, flag: Flag) -> None:
         while not flag.is_set:
-            await _wait(flag, until_check())
+            await flag.wait_async_for(until_check())
             if self._tether.caller.loop_closed:
-                self._close(self._tether.caller)
+                self._close_without_callback()
 
     def _handle(self, error: Exception) -> None:
         if self._closed:
@@ -114,31 +110,29 @@ class BaseCandidate:
         """Yield the callback's pending arguments. They omit a term that ended while the callback was busy."""
         while True:
             if self._announced is None:
-                self._stopped = stopped = Flag()
+                # Invariant: the flag is clear before the token is read, so no resignation overtakes a start.
+                if self._stopped.is_set:
+                    self._stopped = Flag()
                 if (token := self.token) is None:
-                    return stopped.set()
+                    return self._stopped.set()
                 self._announced = token
                 yield token
             if self.token == self._announced:
                 return
             self._announced = None
             yield None
-            self._allow_resignation()
-
-    def _allow_resignation(self) -> None:
-        if self._stopped is not None:
             self._stopped.set()
 
-    def _step_down(self, caller: Caller) -> Flag | None:
+    def _step_down(self) -> Flag | None:
         """Return a flag that is set after the resignation, or None if there is nothing to wait for."""
         session = self._session
         if session is None or not session.tokens or not session.lifetime.remaining():
             return None
         session.lifetime.end(RELEASED)
         self._engine.submit(lambda: session.end(RELEASED))
-        return self._for_caller(session.revoked, caller)
+        return session.revoked
 
-    def _close(self, caller: Caller) -> Flag:
+    def _close(self) -> Flag:
         def end() -> None:
             if self._session is not None:
                 self._session.end(CLOSED)
@@ -146,16 +140,18 @@ class BaseCandidate:
 
         self._closed = True
         self._engine.submit(end)
-        return self._for_caller(self._finished, caller)
+        return self._finished
 
-    def _for_caller(self, flag: Flag, caller: Caller) -> Flag:
-        if self._notifier is not None and self._notifier.is_same(caller):
-            self._allow_resignation()  # the callback cannot run again before this call returns
-        return flag
+    def _close_without_callback(self) -> None:
+        """Close a candidate whose callback can never run again."""
+        self._close()
+        self._stopped.set()
 
     @property
     def _can_wait(self) -> bool:
-        return not self._engine.inherited and not self._engine.is_current_thread
+        """The resignation waits for the callback, so the callback must not wait for the resignation."""
+        in_callback = current_candidate.get() is self
+        return not (in_callback or self._engine.inherited or self._engine.is_current_thread)
 
     def _check_open(self) -> None:
         if self._engine.inherited:
@@ -198,14 +194,21 @@ class Candidate(BaseCandidate):
 
     def step_down(self) -> None:
         """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        if (resigned := self._step_down(Caller())) and self._can_wait:
+        if (resigned := self._step_down()) and self._can_wait:
             resigned.wait()
 
     def close(self) -> None:
         """Resign or leave the queue. It is idempotent."""
-        finished = self._close(Caller())
+        finished = self._close()
         if self._can_wait:
             finished.wait()
+
+    def _close(self) -> Flag:
+        # Without a callback, nothing tells when a daemon thread has stopped working with its token.
+        may_be_working = self._workers is None and self._tether.caller.on_other_thread and self.is_leader
+        if self._engine.exiting and may_be_working and self._session is not None:
+            self._session.left_to_expire = True
+        return super()._close()
 
     def _publish(self) -> None:
         if self._workers is not None:
@@ -217,7 +220,8 @@ class Candidate(BaseCandidate):
         super()._publish()
 
     def _notify(self) -> None:
-        self._queued, self._notifier = False, Caller()
+        current_candidate.set(self)
+        self._queued = False
         for token in self._changes():
             try:
                 self._on_change(token)
@@ -231,8 +235,8 @@ class AsyncCandidate(BaseCandidate):
     def __init__(self, core: Core, claim: Candidacy, on_change: OnChange | None) -> None:
         super().__init__(core, claim, on_change, Caller())
         self._task = asyncio.get_running_loop().create_task(self._follow())
-        self._tether.caller = self._notifier = notifier = Caller(self._task)
-        self._task.add_done_callback(lambda _: self._close(notifier))
+        self._tether.caller = Caller(self._task)
+        self._task.add_done_callback(lambda _: self._close_without_callback())
         self._start()
 
     async def __aenter__(self) -> Self:
@@ -249,20 +253,21 @@ class AsyncCandidate(BaseCandidate):
             self._check_open()
             if (token := self.token) or clock() >= deadline:
                 return token
-            await _wait(changed, None if timeout is None else deadline - clock())
+            await changed.wait_async_for(None if timeout is None else deadline - clock())
 
     async def step_down(self) -> None:
         """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        if resigned := self._step_down(Caller.of_task()):
+        if (resigned := self._step_down()) and self._can_wait:
             await resigned.wait_async()
 
     async def close(self) -> None:
         """Resign or leave the queue. It is idempotent."""
-        finished = self._close(Caller.of_task())
+        finished = self._close()
         if self._can_wait:
             await finished.wait_async()
 
     async def _follow(self) -> None:
+        current_candidate.set(self)
         try:
             while True:
                 changed = self._changed
@@ -271,7 +276,7 @@ class AsyncCandidate(BaseCandidate):
                     return
                 await changed.wait_async()
         except asyncio.CancelledError:
-            self._closed = True
+            self._close()
             raise
         finally:
             if self._closed and not self._tether.caller.loop_closed:
@@ -287,9 +292,3 @@ class AsyncCandidate(BaseCandidate):
                     raise
             except Exception:
                 self._log_callback_failure()
-
-
-async def _wait(flag: Flag, timeout: float | None) -> None:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout):
-            await flag.wait_async()

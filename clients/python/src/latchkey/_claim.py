@@ -16,7 +16,7 @@ Tokens = dict[str, int]  # fencing tokens by name
 class Claim(abc.ABC):
     """Some locks, or the leadership of an election. Its coroutines run on the background thread."""
 
-    # Whether closing the client waits for the holder to stop before it revokes the lease.
+    # Whether the lease is still renewed while a holder that was told to stop does so.
     awaits_holder = False
     # The bounds on the hold, in seconds from the grant.
     hold_at_least = 0.0

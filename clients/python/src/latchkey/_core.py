@@ -8,7 +8,7 @@ import os
 import ssl
 import weakref
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim, check_seconds
@@ -39,6 +39,13 @@ CLOSED = "the client was closed"
 class Closed(Error):
     def __init__(self, message: str = "the client is closed") -> None:
         super().__init__(message)
+
+
+class Campaign(Protocol):
+    """A candidate, as its client sees it."""
+
+    def _close(self) -> Flag:
+        """Return a flag that is set after the resignation."""
 
 
 class BaseClient:
@@ -98,8 +105,7 @@ class Core:
         # Only the background thread changes these. Other threads read a copy.
         self.sessions: set[Session] = set()
         self._calls: set[asyncio.Task[None]] = set()
-        # Each function closes a candidate. Its flag is set after the resignation.
-        self.candidates: set[Callable[[Caller], Flag]] = set()
+        self.candidates: set[Campaign] = set()
         self._closed = False
         _cores.add(weakref.ref(self, _cores.discard))
 
@@ -185,27 +191,25 @@ class Core:
         try:
             for task in self._calls:
                 task.cancel()
-            resignations = [close(caller) for close in self.candidates.copy()]
-            await asyncio.gather(*(self._close_session(session, caller) for session in self.sessions.copy()))
-            for resigned in resignations:
-                await resigned.wait_async()
+            sessions, candidates = self.sessions.copy(), self.candidates.copy()
+            resignations = [candidate._close() for candidate in candidates]
+            releases: list[Flag] = []
+            caller_leads = caller.candidate in candidates
+            for session in sessions:
+                if not (session.tokens and session.claim.awaits_holder):
+                    session.close(CLOSED)
+                    releases.append(session.revoked)
+                elif not session.tether.of_candidate:
+                    session.end(CLOSED)
+                    self.engine.spawn(session.resign_after(session.revoking))
+                    resignations.append(session.revoked)
+                    caller_leads |= session.tether.caller.is_same(caller) and not session.revoking.is_set
+            # A leader cannot stop before its own call returns, and two such leaders would await each other.
+            for flag in releases if caller_leads else releases + resignations:
+                await flag.wait_async()
             await self.transport.close()
         finally:
             closed.set()
-
-    async def _close_session(self, session: Session, caller: Caller) -> None:
-        if session.tokens and session.claim.awaits_holder:
-            grace = min(session.lifetime.until - clock(), self.transport.timeout)
-            session.end(CLOSED)
-            if session.tether.caller.is_same(caller):
-                return  # the leader cannot stop before this call returns, and it resigns then
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(grace):
-                    await session.revoked.wait_async()
-            if not session.revoked.is_set:
-                return  # it is still running, so the next leader waits for the end of the lease
-        session.close(CLOSED)
-        await session.revoked.wait_async()
 
 
 _cores: set[weakref.ref[Core]] = set()
@@ -216,8 +220,10 @@ def _release_at_exit() -> None:
     """Release the locks of all clients, except those under which a daemon thread may still be working."""
     closing = []
     cores = [core for reference in _cores.copy() if (core := reference()) and not core.engine.inherited]
-    resignations = [close(Caller()) for core in cores for close in core.candidates.copy()]
+    resignations: list[Flag] = []
     for core in cores:
+        core.engine.exiting = True
+        resignations += [candidate._close() for candidate in core.candidates.copy()]
         for session in core.sessions.copy():
             running = session.tether.caller.on_other_thread
             # A leader resigns after its work has stopped.

@@ -48,6 +48,7 @@ class Engine:
         self.loop.set_exception_handler(self._report)
         self.descriptors = Descriptors()
         self.thread_id: int | None = None
+        self.exiting = False  # whether the process has begun to exit
         self._pid = os.getpid()
         self._claim = original("_thread", "allocate_lock")()
         self._tasks: set[asyncio.Task[Any]] = set()

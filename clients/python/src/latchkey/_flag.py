@@ -64,6 +64,12 @@ class Flag:
         finally:
             self._listeners.discard(wake)
 
+    async def wait_async_for(self, timeout: float | None) -> bool:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                await self.wait_async()
+        return self.is_set
+
 
 class Result(Flag, Generic[T]):
     """A value or an exception from the background thread. The first one counts."""

@@ -51,9 +51,9 @@ class Lifetime:
 
     def renewed(self, sent: float, ttl: float) -> None:
         """Record that the lease was granted or renewed. A lifetime that has ended stays ended."""
-        if self.remaining():
-            until = sent + ttl * SAFE_SHARE
-            self.until = until if self.until == math.inf else max(self.until, until)
+        self.remaining()  # records an end that has passed
+        until = sent + ttl * SAFE_SHARE
+        self.until = until if self.until == math.inf else max(self.until, until)
 
     def end_at(self, limit: float, reason: str) -> None:
         """Schedule the end for a time by clock(). It replaces the previous schedule."""

@@ -62,6 +62,7 @@ class Session:
         self.lifetime = Lifetime()
         self.acquired = Result[Tokens]()
         self.ended = Flag()
+        self.revoking = Flag()
         self.revoked = Result[None]()
         self.released = False  # by the holder, while it still held the lock
         self.confirm_release = False  # whether a release first asks the server if the lock is still held
@@ -69,6 +70,7 @@ class Session:
         self.unconfirmed: Error | None = None  # why that question has no answer
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
         self.abandoned = False
+        self.left_to_expire = False  # whether closing only stops the renewals, because work may still run
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
         self.keep_until = 0.0  # the end of `hold_at_least` by clock(), unless the server enforces it
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
@@ -79,7 +81,6 @@ class Session:
         self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
         self._closing = self._aborted = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
-        self._revoking = False
         self._was_cut = False
         self._leaked_checks = 0  # the checks that have found the grant collected
         self._tasks: list[asyncio.Task[None]] = []
@@ -128,6 +129,15 @@ class Session:
         self.lifetime.end(reason)
         self._check()
 
+    async def resign_after(self, stopped: Flag) -> None:
+        """Close an ended leadership when its work has stopped, or after one TTL."""
+        if not await stopped.wait_async_for(self.ttl):
+            self.engine.warn(
+                f"giving up {self.claim.label}, although its work has not stopped within {self.ttl:g} s"
+            )
+            self.left_to_expire = self.engine.exiting
+        self.close(RELEASED)
+
     def _check(self) -> None:
         if self._diagnosing:
             return
@@ -141,9 +151,10 @@ class Session:
             return
         if not self.ended.is_set:
             self._announce_end()
-        if not self._revoking:
+        if not self.revoking.is_set:
             if self._closing or not self.tokens or self.tether.cut or self._overdue():
-                self._revoking = True
+                self.revoking.set()
+                self._cancel_tasks()
                 self.engine.spawn(self._revoke())
             elif clock() < self.lifetime.until + self.ttl:
                 self._timer = self.engine.loop.call_later(CHECK_INTERVAL, self._check)
@@ -176,9 +187,13 @@ class Session:
         """Whether the holder has reached `hold_at_most`. After a loss, it may still have the other locks."""
         return self.lifetime.reason == HOLD_LIMIT or (not self._closing and clock() >= self._give_up_at)
 
-    def _announce_end(self) -> None:
+    def _cancel_tasks(self) -> None:
         for task in self._tasks:
             task.cancel()
+
+    def _announce_end(self) -> None:
+        if not self.claim.awaits_holder or self.lifetime.reason in LOSSES:
+            self._cancel_tasks()
         self.ended.set()
         if not self.muted:
             self.acquired.fail(self.lost() if self.lifetime.reason else self._transport.unavailable(self.ttl))
@@ -329,7 +344,7 @@ class Session:
                 return await self._send_close(Rank.CLEANUP)
 
     async def _send_close(self, rank: Rank) -> None:
-        if self.id is not None:
+        if self.id is not None and not self.left_to_expire:
             await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
             if self.claim.may_have_minimum and (self._aborted or not self.tokens):
                 # No work has started, so another host may run the job. A closed session starts no minimum.

@@ -1,0 +1,147 @@
+"""A leader's work stops before its leadership ends."""
+
+import asyncio
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import PATIENCE, eventually, run_program
+
+import latchkey
+from latchkey._responses import RENEW_SESSION
+
+pytestmark = pytest.mark.usefixtures("fast_renewals")
+each_action = pytest.mark.parametrize("action", ["step_down", "close", "close the client"])
+
+
+@pytest.fixture
+def renewed_tokens(server, endpoint, name):
+    """Returns a function that waits for further renewals, and then reads the leader's token."""
+
+    def read():
+        count = endpoint.paths.count(RENEW_SESSION)
+        eventually(lambda: endpoint.paths.count(RENEW_SESSION) > count + 2 or not server.tokens(name))
+        return server.tokens(name)
+
+    return read
+
+
+@each_action
+@pytest.mark.parametrize("from_callback", [False, True])
+def test_candidate_leads_until_its_callback_returns(
+    server, endpoint, name, renewed_tokens, action, from_callback
+):
+    created, seen = threading.Event(), queue.SimpleQueue()
+
+    def on_change(token):
+        created.wait(PATIENCE)
+        if from_callback:
+            resign()
+        seen.put(token or (candidate.token, renewed_tokens()))
+
+    with latchkey.Client(endpoint.address) as client:
+        candidate = client.elect(name, ttl=600, on_change=on_change)
+        resign = getattr(candidate, action, client.close)
+        created.set()
+        token = seen.get(timeout=PATIENCE)
+        if not from_callback:
+            resign()
+            assert token not in server.tokens(name)
+        assert seen.get(timeout=PATIENCE) == (None, [token])
+        eventually(lambda: token not in server.tokens(name))
+
+
+@each_action
+@pytest.mark.parametrize("from_callback", [False, True])
+def test_asyncio(server, endpoint, name, renewed_tokens, action, from_callback):
+    async def main():
+        seen = asyncio.Queue()
+
+        async def on_change(token):
+            if from_callback:
+                await asyncio.create_task(resign())
+            await seen.put(token or (candidate.token, await asyncio.to_thread(renewed_tokens)))
+
+        async with asyncio.timeout(PATIENCE), latchkey.AsyncClient(endpoint.address) as client:
+            candidate = client.elect(name, ttl=600, on_change=on_change)
+            resign = getattr(candidate, action, client.close)
+            token = await seen.get()
+            if not from_callback:
+                await resign()
+                assert token not in server.tokens(name)
+            assert await seen.get() == (None, [token])
+            await asyncio.to_thread(eventually, lambda: token not in server.tokens(name))
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("from_function", [False, True])
+def test_closed_client_leads_until_the_function_returns(
+    server, endpoint, name, renewed_tokens, from_function
+):
+    seen = queue.SimpleQueue()
+
+    def work(grant):
+        if from_function:
+            client.close()
+        seen.put(grant.token)
+        grant.wait_lost()
+        seen.put(renewed_tokens())
+
+    with ThreadPoolExecutor() as pool, latchkey.Client(endpoint.address) as client:
+        pool.submit(client.lead, name, work, ttl=600)
+        token = seen.get(timeout=PATIENCE)
+    assert (seen.get_nowait(), server.tokens(name)) == ([token], [])
+
+
+@pytest.mark.parametrize("method", ["elect", "lead"])
+def test_work_that_hangs_is_given_one_ttl(server, client, name, short_resignations, caplog, method):
+    started, resume = threading.Event(), threading.Event()
+
+    def hang(_):
+        started.set()
+        resume.wait(PATIENCE)
+
+    with ThreadPoolExecutor() as pool:
+        if method == "elect":
+            client.elect(name, ttl=600, on_change=hang)
+        else:
+            pool.submit(client.lead, name, hang, ttl=600)
+        assert started.wait(PATIENCE)
+        client.close()
+        assert server.tokens(name) == []
+        resume.set()
+    eventually(lambda: "has not stopped within 600 s" in caplog.text)
+
+
+def test_two_callbacks_close_the_client(server, client, name):
+    together, names = threading.Barrier(3, timeout=PATIENCE), [name, name + "-other"]
+
+    def on_change(token):
+        if token:
+            together.wait()
+        client.close()
+
+    for one in names:
+        client.elect(one, ttl=600, on_change=on_change)
+    together.wait()
+    eventually(lambda: not any(map(server.tokens, names)))
+
+
+def test_exit_does_not_resign_while_work_may_run(server, name):
+    program = """
+import latchkey, sys, threading
+client, name, started = latchkey.Client(sys.argv[1]), sys.argv[2], threading.Barrier(3)
+
+def work(_token):
+    started.wait()
+    threading.Event().wait()
+
+client.elect(name + "-callback", ttl=600, on_change=work)
+threading.Thread(target=lambda: work(client.elect(name, ttl=600).wait_leader()), daemon=True).start()
+started.wait()
+"""
+    run_program(program, server.address, name)
+    assert server.tokens(name + "-callback")
+    assert server.tokens(name)
