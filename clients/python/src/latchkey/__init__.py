@@ -7,6 +7,7 @@ with latchkey.Client("127.0.0.1:2379") as client:
 
 from ._async import AsyncClient
 from ._candidate import AsyncCandidate, Candidate
+from ._current import current_grant
 from ._election import Leader
 from ._errors import (
     Deadlock,
@@ -47,4 +48,5 @@ __all__ = [
     "StaleToken",
     "Unavailable",
     "check_fence",
+    "current_grant",
 ]

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from ._block import AsyncBlock, Block, NewClaim
 from ._core import BaseClient
+from ._current import providing
 from ._engine import log
 from ._errors import NotAcquired
 from ._interrupt import Interruption
@@ -48,7 +49,7 @@ class Decorator:
             with _Skipping(self._skip) as skipping:
                 async with AsyncBlock(self._client, self._new_claim) as grant:
                     skipping.stop()
-                    with Interruption(grant._lookout):
+                    with Interruption(grant._lookout), providing(grant):
                         return await function(*args, **kwargs)
 
         return wrapper
@@ -65,9 +66,10 @@ class Decorator:
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             nonlocal warned
             result = None
-            with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim):
+            with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim) as grant:
                 skipping.stop()
-                result = function(*args, **kwargs)
+                with providing(grant):
+                    result = function(*args, **kwargs)
                 if wraps_generator or wraps_async:
                     _reject_deferred(function, result, wraps_async)
             is_generator = inspect.isgenerator(result) and result.__name__ != "<genexpr>"
@@ -89,12 +91,14 @@ class Decorator:
         def wrapper(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
             with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim) as grant:
                 skipping.stop()
-                with contextlib.closing(function(*args, **kwargs)) as generator:
+                generator = function(*args, **kwargs)
+                try:
                     resume, value = generator.send, None
                     while True:
                         grant.check()
                         try:
-                            item = resume(value)
+                            with providing(grant):
+                                item = resume(value)
                         except StopIteration as stop:
                             return stop.value
                         try:
@@ -103,6 +107,9 @@ class Decorator:
                             raise
                         except BaseException as error:
                             resume, value = generator.throw, error
+                finally:
+                    with providing(grant):
+                        generator.close()
 
         return wrapper
 
@@ -112,11 +119,13 @@ class Decorator:
             with _Skipping(self._skip) as skipping:
                 async with AsyncBlock(self._client, self._new_claim) as grant:
                     skipping.stop()
-                    async with contextlib.aclosing(function(*args, **kwargs)) as generator:
+                    generator = function(*args, **kwargs)
+                    try:
                         resume, value = generator.asend, None
                         while True:
                             try:
-                                with Interruption(grant._lookout):  # each step may run in another task
+                                # Each step may run in another task.
+                                with Interruption(grant._lookout), providing(grant):
                                     item = await resume(value)
                             except StopAsyncIteration:
                                 return
@@ -126,6 +135,9 @@ class Decorator:
                                 raise
                             except BaseException as error:
                                 resume, value = generator.athrow, error
+                    finally:
+                        with providing(grant):
+                            await generator.aclose()
 
         return wrapper
 
