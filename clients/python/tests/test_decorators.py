@@ -11,6 +11,7 @@ import pytest
 from conftest import PATIENCE, eventually
 
 import latchkey
+from latchkey._responses import ACQUIRE
 
 
 @pytest.fixture(params=["Client", "AsyncClient"])
@@ -345,6 +346,19 @@ def test_skip_if_busy_with_asyncio(server, run, name):
         assert [item async for item in items()] == [None]
 
     run(scenario)
+
+
+@pytest.mark.parametrize("status", [403, 409, 429, 503, 507])
+def test_skip_if_busy_raises_unless_the_lock_is_busy(endpoint, name, status):
+    endpoint.responses[ACQUIRE] = status, {"error": "latchkey: another failure"}
+    with latchkey.Client(endpoint.address, request_timeout=0.3) as client, pytest.raises(latchkey.Error):
+        client.skip_if_busy(name)(print)()
+
+
+def test_skip_if_busy_warns_that_a_minimum_skips_retries(client, name, caplog):
+    with pytest.raises(ZeroDivisionError):
+        client.skip_if_busy(name, hold_at_least=600)(lambda: 1 / 0)()
+    assert "skips its retries" in caplog.text
 
 
 def test_skip_if_busy_passes_on_the_errors_of_the_function(client, name):

@@ -16,6 +16,7 @@ from ._core import BaseClient
 from ._current import providing
 from ._engine import log
 from ._errors import NotAcquired
+from ._grant import BaseGrant
 from ._interrupt import Interruption
 
 Function = Callable[..., Any]
@@ -48,7 +49,7 @@ class Decorator:
         async def wrapper(*args: Any, **kwargs: Any) -> Any:
             with _Skipping(self._skip) as skipping:
                 async with AsyncBlock(self._client, self._new_claim) as grant:
-                    skipping.stop()
+                    skipping.stop(grant)
                     with Interruption(grant._lookout), providing(grant):
                         return await function(*args, **kwargs)
 
@@ -67,7 +68,7 @@ class Decorator:
             nonlocal warned
             result = None
             with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim) as grant:
-                skipping.stop()
+                skipping.stop(grant)
                 with providing(grant):
                     result = function(*args, **kwargs)
                 if wraps_generator or wraps_async:
@@ -90,7 +91,7 @@ class Decorator:
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
             with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim) as grant:
-                skipping.stop()
+                skipping.stop(grant)
                 generator = function(*args, **kwargs)
                 try:
                     resume, value = generator.send, None
@@ -118,7 +119,7 @@ class Decorator:
         async def wrapper(*args: Any, **kwargs: Any) -> AsyncGenerator[Any, Any]:
             with _Skipping(self._skip) as skipping:
                 async with AsyncBlock(self._client, self._new_claim) as grant:
-                    skipping.stop()
+                    skipping.stop(grant)
                     generator = function(*args, **kwargs)
                     try:
                         resume, value = generator.asend, None
@@ -147,15 +148,26 @@ class _Skipping:
 
     def __init__(self, active: bool) -> None:
         self._active = active
+        self._grant: BaseGrant | None = None
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
-        return self._active and isinstance(error, NotAcquired)
+        if not self._active or not isinstance(error, Exception):
+            return False
+        if self._grant is None:
+            return isinstance(error, NotAcquired)
+        claim = self._grant._session.claim
+        if claim.server_keeps_minimum:
+            log.warning(
+                "a function failed under %s; skip_if_busy skips its retries until hold_at_least has passed",
+                claim.label,
+            )
+        return False
 
-    def stop(self) -> None:
-        self._active = False
+    def stop(self, grant: BaseGrant) -> None:
+        self._grant = grant
 
 
 def _is(kind: Callable[[object], bool], function: Function) -> bool:

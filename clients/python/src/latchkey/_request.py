@@ -184,7 +184,7 @@ class LockRequest(Claim):
         if "deadlock" in body:
             cycle = [(entry.get("client_id", ""), entry.get("lock_key", "")) for entry in body["deadlock"]]
             return Deadlock(response.message, cycle)
-        if response.status == 409:
+        if response.status == 409 and body.get("acquired") is False:
             name = body.get("lock_key", self.names[0])
             holders = [holder.get("client_id", "") for holder in body.get("holders") or []]
             reason = f"its holders are {holders}"
