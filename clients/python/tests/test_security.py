@@ -1,3 +1,4 @@
+import _socket
 import asyncio
 import base64
 import contextlib
@@ -18,7 +19,7 @@ LOGIN = {"user": "worker", "password": "secret"}
 
 def create_certificate(cert, key):
     command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test"
-    command += " -addext subjectAltName=IP:127.0.0.1"
+    command += " -addext subjectAltName=IP:127.0.0.1,DNS:lk.test"
     subprocess.run([*command.split(), "-out", cert, "-keyout", key], check=True)
 
 
@@ -90,6 +91,19 @@ def test_untrusted_certificate(secure):
         pytest.raises(latchkey.Unavailable, match="CERTIFICATE_VERIFY_FAILED"),
     ):
         client.acquire("jobs/c")
+
+
+def test_absolute_name(secure, monkeypatch):
+    hosts, resolve = set(), _socket.getaddrinfo
+
+    def look_up(host, *arguments):
+        hosts.add(host)
+        return resolve("127.0.0.1", *arguments)
+
+    monkeypatch.setattr(_socket, "getaddrinfo", look_up)
+    with latchkey.Client(secure.address.replace("127.0.0.1", "lk.test."), tls=secure.tls, **LOGIN) as client:
+        client.acquire("jobs/absolute").release()
+    assert hosts == {b"lk.test."}
 
 
 def test_login_is_optional_without_authentication(server, name):

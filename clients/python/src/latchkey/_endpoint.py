@@ -19,8 +19,8 @@ class Endpoint:
 
     @property
     def server_name(self) -> str:
-        """The host without an IPv6 zone, which has a meaning only on this machine."""
-        return self.host.partition("%")[0]
+        """The host as a certificate names it: without an IPv6 zone or the final dot of an absolute name."""
+        return self.host.partition("%")[0].removesuffix(".")
 
     @property
     def authority(self) -> str:
