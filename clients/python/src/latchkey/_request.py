@@ -8,7 +8,7 @@ import secrets
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypedDict
+from typing import SupportsFloat, TypedDict
 
 from ._attempts import MAX_ATTEMPTS
 from ._calls import Rank
@@ -21,7 +21,7 @@ from ._responses import ACQUIRE, RENEW, VALIDATE, Json, Response, grants_of
 from ._transport import Transport
 from ._waiting import Waiting
 
-# The server's limit for block_time_ms, in seconds.
+# The server's limit for block_time_ms and hold_at_least_ms, in seconds.
 MAX_WAIT = 365 * 24 * 3600.0
 # Seconds by which the server can time out before the client, through rounding and clock drift.
 EARLY_TIMEOUT = 0.05
@@ -136,6 +136,11 @@ class LockRequest(Claim):
             raise self._refusal(response)._with_code(response.code)
         grants = grants_of(response.body)
         self.server_keeps_minimum = all(0 < least <= grant.get("hold_at_least_ms", 0) for grant in grants)
+        if self.hold_at_least > MAX_WAIT and not self.server_keeps_minimum:
+            transport.engine.warn(
+                f"hold_at_least of {self.label} exceeds the server's limit of 365 days; "
+                "releasing it or closing the client blocks until that time has passed"
+            )
         tokens = [grant["fencing_token"] for grant in grants]
         return dict(zip(self.names, tokens, strict=True))
 
@@ -243,6 +248,10 @@ def _mode(shared: bool, capacity: int | None, permits: int) -> Json:
         return {"mode": "shared" if shared else "exclusive"}
     if shared:
         raise ValueError("shared and capacity cannot be combined")
+    if not isinstance(capacity, SupportsFloat) or not isinstance(permits, SupportsFloat):
+        raise TypeError(f"capacity and permits must be integers, not {capacity!r} and {permits!r}")
+    if capacity < 1:
+        raise ValueError("capacity must be at least 1")
     if not 1 <= permits <= capacity:
         raise ValueError("permits must be from 1 to capacity")
     return {"permits": permits, "of": capacity}

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._errors import PermissionDenied, RequestError
+from ._limits import explain
 
 Json = dict[str, Any]
 
@@ -80,7 +81,8 @@ class Response:
 
     def error(self) -> RequestError:
         kind = PermissionDenied if self.denied else RequestError
-        return kind(self.message, self.status)._with_code(self.code)
+        message = explain(self.message, self.code, self.body.get("field"))
+        return kind(message, self.status)._with_code(self.code)
 
     def success(self) -> Json:
         if self.status != 200:

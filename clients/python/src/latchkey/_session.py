@@ -79,6 +79,7 @@ class Session:
         self._loss_code: str | None = None
         self._diagnosing = self._lease_gone = False
         self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
+        self._healthy_at = self._since  # when the lease was last extended; earlier failures explain no loss
         self._closing = self._aborted = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._was_cut = False
@@ -110,9 +111,8 @@ class Session:
     def lost(self) -> LockLost:
         if self.lifetime.inherited:
             return LockLost(f"{self.claim.label} is not held: a child does not inherit it across fork()")
-        reason = self.lifetime.reason or (
-            f"its lease was not renewed in time; last failure: {self._transport.last_failure}"
-        )
+        failure, _ = self._transport.failure_since(self._healthy_at)
+        reason = self.lifetime.reason or f"its lease was not renewed in time; last failure: {failure}"
         kind = HoldLimitReached if reason == HOLD_LIMIT else LockLost
         error = kind(f"{self.claim.label} is not held: {reason}")._with_code(self._loss_code)
         if self.lifetime.reason in (None, TAKEN):
@@ -196,7 +196,8 @@ class Session:
             self._cancel_tasks()
         self.ended.set()
         if not self.muted:
-            self.acquired.fail(self.lost() if self.lifetime.reason else self._transport.unavailable(self.ttl))
+            outage = self._transport.unavailable(self.ttl, self._healthy_at)
+            self.acquired.fail(self.lost() if self.lifetime.reason else outage)
         if not self.tokens:
             return self._report_failure()
         self._held = clock() - self._since
@@ -261,8 +262,14 @@ class Session:
             response = await self._transport.call(OPEN_SESSION, request)
         body = response.success()
         self.id, self.ttl = body["session_id"], body["ttl_ms"] / 1000
-        self.lifetime.renewed(response.sent, self.ttl)
+        self._extend(response.sent)
         return body["session_id"], response.sent
+
+    def _extend(self, sent: float) -> None:
+        before = self.lifetime.until
+        self.lifetime.renewed(sent, self.ttl)
+        if self.lifetime.until != before:  # of several locks, another one's renewal may still be failing
+            self._healthy_at = clock()
 
     async def _await_renewal(self, sent: float) -> None:
         """Return when the next renewal is due. A slow server gets fewer, as far as the contract allows."""
@@ -296,7 +303,7 @@ class Session:
                 await asyncio.sleep(min(earlier(MAX_RETRY_PAUSE), lease.pace(0)))
                 continue
             self._renewed[name] = sent
-            self.lifetime.renewed(min(self._renewed.values()), self.ttl)
+            self._extend(min(self._renewed.values()))
             await self._await_renewal(sent)
 
     async def _lose(self, error: LockLost) -> None:
@@ -317,7 +324,7 @@ class Session:
         self._check()
 
     async def _revoke(self) -> None:
-        timeout = self._transport.timeout
+        timeout, began = self._transport.timeout, clock()
         if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
@@ -327,7 +334,7 @@ class Session:
                     await self._confirm(timeout / 2)  # the release must get its turn
                 await self._send_close(Rank.RELEASE)
         except (TimeoutError, Unavailable):
-            self.revoked.fail(self._transport.unavailable(timeout))
+            self.revoked.fail(self._transport.unavailable(timeout, began))
             await self._keep_revoking()
         except Exception as error:
             self.revoked.fail(error)
@@ -353,6 +360,7 @@ class Session:
 
     async def _confirm(self, timeout: float) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
+        began = clock()
         validations = (
             self._transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": token}, Rank.RELEASE)
             for name, token in self.tokens.items()
@@ -366,7 +374,7 @@ class Session:
                         self.refuted, self.lifetime.reason = True, TAKEN
                         return
         except TimeoutError:
-            self.unconfirmed = self._transport.unavailable(timeout)
+            self.unconfirmed = self._transport.unavailable(timeout, began)
         except Error as error:
             self.unconfirmed = error
         finally:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -17,7 +18,7 @@ from ._errors import Error, PermissionDenied, Unavailable
 from ._lifetime import clock
 from ._listener import Events, Listener
 from ._pacing import MAX_PATIENCE, Lease, earlier
-from ._responses import LOGIN, Json, Response, is_genuine
+from ._responses import LOGIN, TXN, Json, Response, is_genuine
 from ._tls import ContextSource
 
 # Seconds without a response until a login may be repeated, at first. Each costs the server a bcrypt.
@@ -50,8 +51,9 @@ class Transport:
     def __init__(self, engine: Engine, settings: Settings) -> None:
         self.engine = engine
         self.timeout = settings.timeout
-        self.last_failure = "no response"
+        self.last_failure = ""
         self._last_code: str | None = None  # the error_code of that failure
+        self._failed_at = -math.inf  # its time, by clock()
         self.events = Events(engine, settings.listener)
         # They are called when an endpoint or a connection has turned out to be unresponsive.
         self.on_failover: set[Callable[[], None]] = set()
@@ -94,11 +96,12 @@ class Transport:
                     raise error.denial from None
                 raise
 
+        began = clock()
         try:
             async with asyncio.timeout(self.timeout):
                 return await self.calls.run(send, rank, None, self.timeout)
         except TimeoutError:
-            raise self.unavailable(self.timeout) from None
+            raise self.unavailable(self.timeout, began) from None
 
     async def fetch(self, path: str, body: Json, rank: Rank = Rank.STEP) -> Json:
         """Like call, but return the body of a successful response and raise RequestError for any other."""
@@ -114,8 +117,11 @@ class Transport:
                 self.report_renewal(Unavailable(str(error))._with_code(error.code))
                 raise
 
+        began = clock()
         limit = lease.ttl / 4  # the attempts at a frozen node never fail
-        overdue = self.engine.loop.call_later(limit, lambda: self.report_renewal(self.unavailable(limit)))
+        overdue = self.engine.loop.call_later(
+            limit, lambda: self.report_renewal(self.unavailable(limit, began))
+        )
         try:
             return await self.calls.run(send, rank, lease)
         finally:
@@ -133,12 +139,16 @@ class Transport:
             self.events.emit(lambda listener: listener.failover(url))
 
     def record_failure(self, text: str, code: str | None) -> None:
-        self.last_failure, self._last_code = text, code
+        self.last_failure, self._last_code, self._failed_at = text, code, clock()
 
-    def unavailable(self, seconds: float) -> Unavailable:
-        return Unavailable(
-            f"no endpoint completed the request within {seconds:g} s; last failure: {self.last_failure}"
-        )._with_code(self._last_code)
+    def failure_since(self, began: float) -> tuple[str, str | None]:
+        """Return the text and code of the last failure, unless it predates a time by clock()."""
+        return (self.last_failure, self._last_code) if self._failed_at >= began else ("no response", None)
+
+    def unavailable(self, seconds: float, began: float) -> Unavailable:
+        failure, code = self.failure_since(began)
+        message = f"no endpoint completed the request within {seconds:g} s; last failure: {failure}"
+        return Unavailable(message)._with_code(code)
 
     @contextlib.asynccontextmanager
     async def stream(self, path: str, body: Json) -> AsyncIterator[tuple[int, Connection]]:
@@ -227,6 +237,8 @@ class Transport:
         except (ValueError, RecursionError):
             decoded = None
         summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
+        if status == 413 and path == TXN:  # also from a proxy, or a candidate would retry forever
+            return Response(status, {"error": f"the election's value is too large: {summary}"}, sent)
         refusal = retry_after if status == 429 else None
         if not isinstance(decoded, dict):
             raise self._transient(endpoint, summary, refusal)

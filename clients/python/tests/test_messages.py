@@ -1,0 +1,57 @@
+"""Errors and warnings name their real cause."""
+
+import contextlib
+
+import pytest
+from conftest import PATIENCE, Proxy, eventually
+
+import latchkey
+from latchkey._responses import OPEN_SESSION, TXN
+
+
+@pytest.mark.parametrize(
+    ("arguments", "kind", "message"),
+    [
+        ({"name": "x" * 1025}, latchkey.RequestError, "name must .* 1024"),
+        ({"name": list(map(str, range(65)))}, latchkey.RequestError, "name must .* 64"),
+        ({"ttl": 3650 * 86400 + 1}, latchkey.RequestError, "ttl must .* 3650 days"),
+        ({"capacity": 2**20 + 1}, latchkey.RequestError, "capacity must .* 1048576"),
+        ({"capacity": 2**40}, latchkey.RequestError, "capacity must .* 1048576"),
+        ({"capacity": 0}, ValueError, "capacity must be at least 1"),
+        ({"capacity": "2"}, TypeError, "capacity and permits must be integers"),
+        ({"client_id": "x" * 257}, latchkey.RequestError, "client_id .* 256"),
+        ({"metadata": "x" * 4097}, latchkey.RequestError, "metadata .* 4096"),
+        ({"metadata": "x" * 600_000}, latchkey.RequestError, "metadata .* 4096"),
+    ],
+)
+def test_error_names_the_argument_and_its_limit(client, name, arguments, kind, message):
+    with pytest.raises(kind, match=message):
+        client.acquire(**{"name": name} | arguments)
+
+
+def test_minimum_above_the_servers_limit_is_logged(server, client, name, caplog, fast_renewals):
+    grant = client.acquire(name, ttl=600, hold_at_least=366 * 86400)
+    server.force_release(name, grant.token)  # or closing the client would wait
+    eventually(lambda: "exceeds the server's limit of 365 days" in caplog.text)
+
+
+def test_value_that_a_proxy_rejects_is_a_permanent_error(endpoint, name):
+    endpoint.responses[TXN] = 413, "Request Entity Too Large"
+    with latchkey.Client(endpoint.address) as client, pytest.raises(latchkey.RequestError, match="too large"):
+        client.elect(name).wait_leader(PATIENCE)
+
+
+def test_errors_do_not_quote_a_failure_that_was_overcome(endpoint, name):
+    failures = iter([(503, {"error": "latchkey: long ago", "error_code": "unavailable"})])
+    endpoint.responses[OPEN_SESSION] = lambda _: next(failures, None)
+    with contextlib.closing(Proxy(endpoint.address)) as proxy, latchkey.Client(proxy.address) as client:
+        grant = client.acquire(name, ttl=600)
+        proxy.flowing.clear()
+        grant._session.lifetime.until = 0
+        client._core.transport.timeout = 0.1
+        with pytest.raises(latchkey.LockLost, match="last failure: no response"):
+            grant.check()
+        with pytest.raises(latchkey.Unavailable) as caught:
+            client.holders(name)
+        assert "long ago" not in str(caught.value)
+        assert caught.value.code is None
