@@ -78,7 +78,8 @@ def test_loss_at_a_yield(server, name, lock, close):
 
 
 @forms
-def test_fetch_right_after_the_loss(server, name, lock):
+@pytest.mark.parametrize("blocked", [False, True])
+def test_fetch_right_after_the_loss(server, name, lock, blocked):
     async def scenario(client):
         async def work():
             async with lock(client, name) as grant:
@@ -88,6 +89,8 @@ def test_fetch_right_after_the_loss(server, name, lock):
         items = work()
         grant = await fetch(items)
         server.force_release(name, grant.token)
+        if blocked:  # the event loop has not seen the loss yet
+            eventually(lambda: not grant.held)
         await grant.wait_lost()
         with pytest.raises(latchkey.LockLost):
             await anext(items)
