@@ -35,8 +35,13 @@ def test_minimum_above_the_servers_limit_is_logged(server, client, name, caplog,
     eventually(lambda: "exceeds the server's limit of 365 days" in caplog.text)
 
 
-def test_value_that_a_proxy_rejects_is_a_permanent_error(endpoint, name):
-    endpoint.responses[TXN] = 413, "Request Entity Too Large"
+@pytest.mark.parametrize(
+    "response",
+    [(413, "Request Entity Too Large"), (400, {"code": 3, "message": "http: request body too large"})],
+    ids=["proxy", "gateway"],
+)
+def test_oversized_body_ends_a_candidate(endpoint, name, response):
+    endpoint.responses[TXN] = response
     with latchkey.Client(endpoint.address) as client, pytest.raises(latchkey.RequestError, match="too large"):
         client.elect(name).wait_leader(PATIENCE)
 

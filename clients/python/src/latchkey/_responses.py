@@ -63,6 +63,8 @@ class Response:
 
     @property
     def too_large(self) -> bool:
+        if self.status == 400:
+            return self.message == "http: request body too large"
         return self.status == 429 and self.message.startswith("grpc: received message larger than max")
 
     @property
