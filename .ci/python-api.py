@@ -12,6 +12,8 @@ RETURNED = ("_lock.Lock", "_lock.AsyncLock")
 def changes(old: griffe.Object | griffe.Alias, new: griffe.Object | griffe.Alias) -> Iterator[str]:
     for before, after in [(old, new), *((old[name], new[name]) for name in RETURNED)]:
         for breakage in griffe.find_breaking_changes(before, after):
+            if breakage.obj.name == "__getattribute__":  # every class inherits it from object
+                continue
             # The "value" of an instance attribute is only the expression that __init__ assigns.
             if breakage.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE:
                 yield breakage.explain()
