@@ -29,14 +29,15 @@ const (
 	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
 	fourthRelease release = "2aaab8f204de8da935381a474267b889e48ba359"
 	fifthRelease  release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
+	sixthRelease  release = "b1330f2cd39c0a505638df1ba877654310f64f51" // 1.1
 
 	// Only the soak tier builds other releases than these.
-	previousRelease = fourthRelease
-	latestRelease   = fifthRelease
+	previousRelease = fifthRelease
+	latestRelease   = sixthRelease
 )
 
 // latestVersion is the cluster version of latestRelease.
-const latestVersion = 14
+const latestVersion = 15
 
 // String returns the abbreviated commit.
 func (r release) String() string { return string(r[:7]) }

@@ -22,21 +22,21 @@ echo " $*" | sed -E 's/ --([a-z-]+)[ =]/\n\1: /g' >"$0.$$.yaml"
 LATCHKEY_HOLD_CLUSTER_VERSION=true LATCHKEY_INITIAL_CLUSTER_TOKEN=token-$$ exec "$0.server" --config-file "$0.$$.yaml"
 `
 
-// Earlier releases ignore the variables. After an upgrade, the hold applies, and the tokens do not break the cluster.
+// Releases before 1.1 ignore the variables. After an upgrade, the hold applies, and the tokens do not break the cluster.
 func TestUpgradeWithVariablesBesideAFile(t *testing.T) {
 	now, err := harness.Server()
 	succeed(t, err)
 	dir := t.TempDir()
 	unit := filepath.Join(dir, "unit")
 	succeed(t, os.WriteFile(unit, []byte(unitScript), 0o700))
-	succeed(t, os.Symlink(fourthRelease.server(t), unit+".server"))
+	succeed(t, os.Symlink(fifthRelease.server(t), unit+".server"))
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c, err := faults.New(faults.Options{Binary: unit, Nodes: 3, Dir: dir})
 	succeed(t, err)
 	defer c.Close()
 	succeed(t, c.Start(ctx))
-	const versionOfRelease = 13
+	const versionOfRelease = 14
 	succeed(t, harness.UntilDone(ctx, func() error {
 		if v := version(ctx, t, c.Nodes[0]); v != versionOfRelease {
 			return fmt.Errorf("the cluster version is %v", v)

@@ -19,7 +19,7 @@ import (
 // A change of the token waits for the nodes of release 1.0, and meanwhile allows a rollback.
 func TestTokenChangeDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
-	old, dir := latestRelease.server(t), t.TempDir()
+	old, dir := fifthRelease.server(t), t.TempDir()
 	now, err := harness.Server()
 	succeed(t, err)
 	program, changing := filepath.Join(dir, "program"), filepath.Join(dir, "changing")
