@@ -14,7 +14,7 @@ type Link struct {
 	// Addr is where clients connect to.
 	Addr   string
 	listen net.Listener
-	to     string
+	to     []string
 	wg     sync.WaitGroup
 	paused atomic.Bool
 
@@ -39,6 +39,12 @@ type linked struct {
 // NewLink opens a connection to an address; the test's end closes it.
 func NewLink(tb testing.TB, to string) *Link {
 	tb.Helper()
+	return NewBalancer(tb, to)
+}
+
+// NewBalancer is like NewLink, but passes each connection to the next of several addresses, starting with the first.
+func NewBalancer(tb testing.TB, to ...string) *Link {
+	tb.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		tb.Fatal(err)
@@ -55,12 +61,12 @@ func NewLink(tb testing.TB, to string) *Link {
 }
 
 func (k *Link) accept() {
-	for {
+	for turn := 0; ; turn++ {
 		in, err := k.listen.Accept()
 		if err != nil {
 			return
 		}
-		out, err := net.Dial("tcp", k.to)
+		out, err := net.Dial("tcp", k.to[turn%len(k.to)])
 		if err != nil {
 			closeAll(in)
 			continue
