@@ -29,13 +29,16 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 		recent = append(recent, previousRelease) // an upgrade from the latest release leaves nothing to finalize
 	}
 	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, fifthRelease, latestRelease}) {
-		t.Run(r.String(), func(t *testing.T) { holdRollBackAndFinalize(t, r) })
+		t.Run(r.String(), func(t *testing.T) {
+			old := r.server(t)
+			t.Parallel()
+			holdRollBackAndFinalize(t, r, old)
+		})
 	}
 }
 
-func holdRollBackAndFinalize(t *testing.T, r release) {
+func holdRollBackAndFinalize(t *testing.T, r release, old string) {
 	t.Helper()
-	old := r.server(t)
 	now, err := harness.Server()
 	succeed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
