@@ -86,7 +86,7 @@ func (w *quotaWatch) close() {
 
 func (w *quotaWatch) nearlyFull() bool { return w.quota > 0 && w.store.DBSize() >= w.quota/4*3 }
 
-// lockCommand notes a use of the lock API.
+// lockCommand notes a use of the lock API, or a transaction that counts as one (see package locktxn).
 func (w *quotaWatch) lockCommand() {
 	w.locksUsed.Store(true)
 	if w.nearlyFull() {
