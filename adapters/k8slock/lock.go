@@ -41,7 +41,7 @@ type stored struct {
 
 // Lock is a resourcelock.Interface for one LeaderElector at a time. Any goroutine may call Token.
 type Lock struct {
-	kv                    clientv3.KV
+	client                *client.Client
 	key, identity, writer string
 
 	// Only the elector uses these fields. mod is the key's mod revision as last seen, or 0 if it was absent, and owned
@@ -60,10 +60,10 @@ type Lock struct {
 
 var _ resourcelock.Interface = (*Lock)(nil)
 
-// New returns the lock of a candidate, whose user needs read and write permission for key. Candidates with the same
-// identity exclude each other too.
+// New returns the lock of a candidate, whose user needs read and write permission for key. The identity must not be
+// empty. Candidates with the same identity exclude each other too.
 func New(c *client.Client, key, identity string) *Lock {
-	return &Lock{kv: c.Etcd(), key: key, identity: identity, writer: rand.Text(), timeout: defaultTimeout}
+	return &Lock{client: c, key: key, identity: identity, writer: rand.Text(), timeout: defaultTimeout}
 }
 
 // Token returns the fencing token while the candidate leads, and 0 otherwise. It is constant during a term, and grows
@@ -104,6 +104,13 @@ func (l *Lock) callTimeout() time.Duration {
 	return l.timeout
 }
 
+// commit bounds a transaction, because client-go has no timeout per call.
+func (l *Lock) commit(ctx context.Context, build func(clientv3.Txn) clientv3.Txn) (*clientv3.TxnResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, l.callTimeout())
+	defer cancel()
+	return l.client.IdempotentTxn(ctx, build)
+}
+
 // see records the state of the key.
 func (l *Lock) see(mod int64, s *stored) {
 	if l.mod, l.owned = mod, s.Writer == l.writer && s.HolderIdentity == l.identity; !l.owned {
@@ -116,7 +123,7 @@ func (l *Lock) see(mod int64, s *stored) {
 
 // Get returns the record, and bytes that change with each write.
 func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	resp, err := hedged(ctx, l.callTimeout(), func(ctx context.Context) clientv3.Txn { return l.kv.Txn(ctx).Then(clientv3.OpGet(l.key)) })
+	resp, err := l.commit(ctx, func(txn clientv3.Txn) clientv3.Txn { return txn.Then(clientv3.OpGet(l.key)) })
 	if err != nil {
 		return nil, nil, fmt.Errorf("k8slock: read %q: %w", l.key, err)
 	}
@@ -161,6 +168,8 @@ func (l *Lock) Update(ctx context.Context, record resourcelock.LeaderElectionRec
 func (l *Lock) write(ctx context.Context, record resourcelock.LeaderElectionRecord, mod int64) error {
 	lease := time.Duration(record.LeaseDurationSeconds) * time.Second
 	switch releases := record.HolderIdentity == ""; {
+	case l.identity == "":
+		return fmt.Errorf("%w: identity must not be empty", client.ErrOption)
 	case releases && !l.owned:
 		return nil // client-go may believe that it still leads, and would release its successor
 	case releases:
@@ -178,8 +187,8 @@ func (l *Lock) write(ctx context.Context, record resourcelock.LeaderElectionReco
 		return fmt.Errorf("k8slock: encode record: %w", err)
 	}
 	sent := time.Now()
-	resp, err := hedged(ctx, l.callTimeout(), func(ctx context.Context) clientv3.Txn {
-		return l.kv.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(l.key), "=", mod)).
+	resp, err := l.commit(ctx, func(txn clientv3.Txn) clientv3.Txn {
+		return txn.If(clientv3.Compare(clientv3.ModRevision(l.key), "=", mod)).
 			Then(clientv3.OpPut(l.key, string(value))).Else(clientv3.OpGet(l.key))
 	})
 	if err != nil {

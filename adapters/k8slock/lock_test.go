@@ -2,6 +2,9 @@ package k8slock
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +13,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
+	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/fence"
 	"github.com/latchkey-db/latchkey/internal/test/testbed"
 )
@@ -25,10 +29,9 @@ type term struct {
 	resign context.CancelFunc
 }
 
-// campaign runs client-go's elector on a new host. All candidates have the same identity.
-func campaign(t *testing.T, c *testbed.Cluster, lease time.Duration, terms chan<- term) {
+// campaign runs client-go's elector on a host. All candidates have the same identity.
+func campaign(t *testing.T, h *testbed.Host, lease time.Duration, terms chan<- term) {
 	t.Helper()
-	h := c.Host()
 	l, done := New(h.Client, "controller", "pod"), make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(func() { cancel(); <-done })
@@ -49,7 +52,7 @@ func TestElectionOnThreeHosts(t *testing.T) {
 	const lease = 12 * time.Second
 	c, terms := testbed.Start(t), make(chan term, 3)
 	for range 3 {
-		campaign(t, c, lease, terms)
+		campaign(t, c.Host(), lease, terms)
 	}
 	leader := testbed.Receive(t, terms)
 	c.FreezeLeader()
@@ -82,20 +85,21 @@ func TestElectionOnThreeHosts(t *testing.T) {
 func TestInterruptedTermEnds(t *testing.T) {
 	t.Parallel()
 	c, terms := testbed.Start(t), make(chan term, 1)
-	campaign(t, c, 3*time.Second, terms)
+	campaign(t, c.Host(), 3*time.Second, terms)
 	leader := testbed.Receive(t, terms)
 	_, err := leader.host.Etcd().Put(t.Context(), "controller", `{"writer":"rival"}`)
 	testbed.Check(t, err)
 	testbed.Receive(t, leader.ended)
 }
 
+func record(holder string) resourcelock.LeaderElectionRecord {
+	return resourcelock.LeaderElectionRecord{HolderIdentity: holder, LeaseDurationSeconds: 60}
+}
+
 func TestWrites(t *testing.T) {
 	t.Parallel()
 	h, ctx := testbed.Start(t).Host(), t.Context()
 	a, b := New(h.Client, "controller", "a"), New(h.Client, "controller", "b")
-	record := func(holder string) resourcelock.LeaderElectionRecord {
-		return resourcelock.LeaderElectionRecord{HolderIdentity: holder, LeaseDurationSeconds: 60}
-	}
 	wantHolder := func(l *Lock, want string) {
 		t.Helper()
 		if r, _, err := l.Get(ctx); err != nil || r.HolderIdentity != want {
@@ -125,6 +129,36 @@ func TestWrites(t *testing.T) {
 	testbed.Check(t, err)
 	if _, _, err := a.Get(ctx); err == nil || !strings.Contains(err.Error(), "other data") {
 		t.Errorf("a foreign value returned %v", err)
+	}
+}
+
+// client-go 0.27 accepts an empty identity, whose record looks like a release. Every such candidate would lead.
+func TestEmptyIdentityIsRejected(t *testing.T) {
+	l := New(new(client.Client), "controller", "")
+	for _, err := range []error{l.Create(t.Context(), record("")), l.Update(t.Context(), record(""))} {
+		if !errors.Is(err, client.ErrOption) {
+			t.Errorf("got %v, want ErrOption", err)
+		}
+	}
+}
+
+// Candidates of different releases share an election during a rollout, so the key and its format are fixed.
+func TestRecordOfRelease11(t *testing.T) {
+	t.Parallel()
+	const format = `{"holderIdentity":%q,"leaseDurationSeconds":60,"acquireTime":null,"renewTime":null,"leaderTransitions":0,`
+	c, ctx := dial(t, startNodes(t, 1)[0].Client), t.Context()
+	_, err := c.Etcd().Put(ctx, "controller", fmt.Sprintf(format+`"strategy":"","preferredHolder":"","writer":"A","write":"B"}`, "old"))
+	testbed.Check(t, err)
+	l := New(c, "controller", "new")
+	if r, _, err := l.Get(ctx); err != nil || *r != record("old") {
+		t.Fatalf("got %+v, %v", r, err)
+	}
+	testbed.Check(t, l.Update(ctx, record("new")))
+	resp, err := c.Etcd().Get(ctx, "controller")
+	testbed.Check(t, err)
+	want := regexp.QuoteMeta(fmt.Sprintf(format, "new")) + `.*"writer":"\w+","write":"\w+"`
+	if value := resp.Kvs[0].Value; !regexp.MustCompile(want).Match(value) {
+		t.Errorf("the value is %s, want %s", value, want)
 	}
 }
 
