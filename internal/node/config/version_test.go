@@ -15,6 +15,7 @@ func TestVersionsAgree(t *testing.T) {
 		"CHANGELOG.md":                    `(?s)\A.*?\n## (\d\S*)`,
 		"adapters/gocronlock/go.mod":      required,
 		"adapters/k8slock/go.mod":         required,
+		"e2e/clients/clientgo/go.mod":     required,
 		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
 		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
