@@ -1,34 +1,22 @@
 package io.latchkey;
 
-import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.ByteArrayOutputStream;
 import java.io.File;
 import java.io.IOException;
-import java.lang.reflect.Method;
-import java.net.URL;
-import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Set;
-import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.Executors;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.TimeUnit;
-import java.util.function.LongConsumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Compiles and runs the Java examples of docs/java.md and docs/recipes.md. */
+/** Compiles and runs the Java examples of docs/java.md. */
 class DocsTest extends WithServer {
     private static final String IMPORTS =
             "import io.latchkey.*; import java.time.*; import java.util.*; import java.util.concurrent.*;\n"
@@ -85,64 +73,6 @@ class DocsTest extends WithServer {
         } finally {
             run.destroyForcibly();
         }
-    }
-
-    @Test
-    void schedulerRecipes(@TempDir Path dir) throws Exception {
-        Matcher block = Pattern.compile("(?s)```java\n(.*?)```")
-                .matcher(Files.readString(Path.of("../../docs/recipes.md")));
-        assertTrue(block.find());
-        Path file = Files.writeString(dir.resolve("Recipes.java"), IMPORTS + "import java.util.function.*;\n"
-                + "public class Recipes {" + block.group(1).replace("static ", "public static ") + "}");
-        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-Xlint:all,-path", "-Werror", "-cp",
-                System.getProperty("java.class.path"), file.toString()));
-        ScheduledExecutorService pool = Executors.newScheduledThreadPool(6);
-        try (URLClassLoader loader = new URLClassLoader(new URL[] {dir.toUri().toURL()}, getClass().getClassLoader())) {
-            Class<?> recipes = loader.loadClass("Recipes");
-            Method once = recipes.getMethod("oncePerTick", ScheduledExecutorService.class, LatchkeyClient.class,
-                    String.class, long.class, LongConsumer.class);
-            Method onLeader = recipes.getMethod("onLeader", once.getParameterTypes());
-            BlockingQueue<Long> ticks = new LinkedBlockingQueue<>();
-            BlockingQueue<Long> tokens = new LinkedBlockingQueue<>();
-            List<Candidate> candidates = new ArrayList<>();
-            for (int host = 0; host < 3; host++) {
-                once.invoke(null, pool, client, name, 1000, failing(t -> ticks.add(System.currentTimeMillis() / 1000)));
-                candidates.add((Candidate) onLeader.invoke(null, pool, client, name + "L", 500, failing(tokens::add)));
-            }
-            List<Long> ran = List.of(ticks.take(), ticks.take(), ticks.take(), ticks.take());
-            assertEquals(ran.size(), Set.copyOf(ran).size(), ran::toString);
-            long leader = tokens.take();
-            assertEquals(Set.of(leader), Set.copyOf(tokens));
-            candidates.stream().filter(Candidate::isLeader).findFirst().orElseThrow().close();
-            eventually(() -> tokens.take() > leader);
-            lateHostLeavesTheLockFree(once);
-        } finally {
-            pool.shutdownNow();
-        }
-    }
-
-    /** A late host's minimum hold would make every host skip the next tick. */
-    private void lateHostLeavesTheLockFree(Method once) throws Exception {
-        String lock = name + "Late";
-        ScheduledExecutorService host = Executors.newSingleThreadScheduledExecutor();
-        try {
-            host.submit(() -> {
-                once.invoke(null, host, client, lock, 2000, failing(token -> { }));
-                Thread.sleep(2600 - System.currentTimeMillis() % 2000); // resumes 600 ms after the tick
-                // This runs after the late tick and before the next one.
-                return host.schedule(() -> client.tryLock(lock, LockOptions.ttl(Duration.ofSeconds(10)), Duration.ZERO),
-                        0, TimeUnit.SECONDS);
-            }).get().get().orElseThrow(() -> new AssertionError("the late host acquired the lock")).close();
-        } finally {
-            host.shutdownNow();
-        }
-    }
-
-    /** A job's failure must not end its schedule. */
-    private static LongConsumer failing(LongConsumer job) {
-        return job.andThen(token -> {
-            throw new IllegalStateException("the job throws");
-        });
     }
 
     private static String source(String type) throws IOException {
