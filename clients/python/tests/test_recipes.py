@@ -1,4 +1,7 @@
-"""The scheduler recipes, with Debian's APScheduler and Celery. A tick is two seconds."""
+"""The scheduler recipes, with Debian's APScheduler and Celery.
+
+They run with their printed schedules. The test sets the wall clock of each host, and shortens the waits.
+"""
 
 import contextlib
 import os
@@ -6,70 +9,114 @@ import re
 import signal
 import socket
 import subprocess
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 from conftest import eventually, free_address
 
 import latchkey
+from latchkey._responses import ACQUIRE, OPEN_SESSION, RANGE
 
 PAGE = Path(__file__).parents[3] / "docs" / "recipes.md"
-PYTHON = "/usr/bin/python3"
-CELERY = PYTHON, "-m", "celery", "-A", "tasks"
+PYTHON = "/usr/bin/python3", Path(__file__).with_name("fake_clock.py")
+CELERY = "celery", "-A", "tasks"
+ZONES = "America/Los_Angeles", "Asia/Kathmandu", "UTC"
+
+MINUTE, DAY = 60, 86400
+# 03:00 in Berlin, on the last day before and on the first day of daylight saving time.
+WINTER = datetime.fromisoformat("20270327T020000Z").timestamp()
+SUMMER = datetime.fromisoformat("20270328T010000Z").timestamp()
+# A scheduler whose clock stands just before a tick keeps reading that clock.
+MOMENT = 0.1
+
+OUTAGE = 503, {"error": "latchkey: no quorum"}
+SLEEPING = "Next wakeup is due|beat: Waking up"
+FINISHED = r"executed successfully|tasks.claim\S+ succeeded"
+REPORTED = r"report (?:for .* )?with token \d+"
+SENT = "Sending due task report"
+
+
+class Host:
+    def __init__(self, stem):
+        self.log, self.clock = stem.with_suffix(".log"), stem.with_suffix(".clock")
+        self.process = None
+
+    def set_clock(self, now):
+        draft = self.clock.with_suffix(".new")
+        draft.write_text(str(now))
+        draft.replace(self.clock)
+
+    def count(self, pattern):
+        return len(re.findall(pattern, self.log.read_text()))
+
+    def expect(self, pattern, count=1):
+        eventually(lambda: self.count(pattern) >= count or self.process.poll() is not None)
+        assert self.count(pattern) >= count
+
+    def reach(self, now):
+        self.expect(SLEEPING)
+        self.set_clock(now)
+
+    def kill(self):
+        if self.process.returncode is None:
+            os.killpg(self.process.pid, signal.SIGKILL)
+            self.process.wait()
 
 
 class Hosts:
-    def __init__(self, directory, server, name):
-        self.directory, self.logs = directory, {}
+    def __init__(self, directory, address, name):
+        self.directory, self.all = directory, []
         self.environment = os.environ | {
             "PYTHONPATH": str(Path(latchkey.__file__).parents[1]),
             "PYTHONUNBUFFERED": "1",
         }
         self.replacements = {
-            "localhost:2379": server.address,
-            r'"(cron|leader)/\w+"': rf'"{name}-\1"',
-            "=MINIMUM": "=MINIMUM, ttl=3",
-            "600, 300, 60": "2, 1.2, 1",
-            r'crontab\(minute="\*/10"\)': "0.25",  # crontab has no seconds; this sends late tasks too
-            r'minute="\*/10"': 'second="*/2"',
+            '"localhost:2379"': f'"{address}", request_timeout=3',
+            r'"(cron|leader)/\w+': f'"{name}',
+            "timeout=30": "timeout=0",
         }
 
-    def save(self, block, file):
+    def save(self, block, file, takeover=30):
         (program,) = re.findall(rf"(?ms)^```python {block}\n(.*?)^```", PAGE.read_text())
         for pattern, replacement in self.replacements.items():
             program = re.sub(pattern, replacement, program)
-        (self.directory / file).write_text(program)
+        (self.directory / file).write_text(program.replace("TAKEOVER = 30", f"TAKEOVER = {takeover}"))
 
-    def start(self, *command):
-        path = self.directory / f"{len(self.logs)}.log"
-        with path.open("w") as log:
-            process = subprocess.Popen(
-                command, cwd=self.directory, env=self.environment, stdout=log, stderr=log, process_group=0
+    def start(self, *command, now=None):
+        """With `now`, the command is a Python module that runs at that time."""
+        host = Host(self.directory / str(len(self.all)))
+        if now is not None:
+            host.set_clock(now)
+            command = *PYTHON, host.clock, *command
+        environment = self.environment | {"TZ": ZONES[len(self.all) % len(ZONES)]}
+        with host.log.open("w") as log:
+            host.process = subprocess.Popen(
+                command, cwd=self.directory, env=environment, stdout=log, stderr=log, process_group=0
             )
-        self.logs[process] = path
-        return process
+        self.all.append(host)
+        return host
 
-    def find(self, pattern):
-        """Returns (match, process) for the output of all processes."""
-        return [
-            (match, one) for one, log in self.logs.items() for match in re.findall(pattern, log.read_text())
-        ]
+    def scheduler(self, tick=WINTER):
+        return self.start("main", now=tick - MOMENT)
 
-    def kill(self, process):
-        if process.returncode is None:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+    def beat(self, state, *flags, now=WINTER - MOMENT):
+        flags = f"--schedule={state}", "--max-interval=1", "--loglevel=debug", *flags
+        return self.start(*CELERY, "beat", *flags, now=now)
+
+    def worker(self, now):
+        flags = "--pool=prefork", "--concurrency=2", "--without-mingle", "--loglevel=info"
+        return self.start(*CELERY, "worker", *flags, now=now)
 
 
 @pytest.fixture
-def hosts(tmp_path, server, name):
-    hosts = Hosts(tmp_path, server, name)
+def hosts(tmp_path, endpoint, name):
+    endpoint.responses["/v3/watch"] = OUTAGE  # it cannot forward a stream, so candidates poll
+    hosts = Hosts(tmp_path, endpoint.address, name)
     yield hosts
-    failures = hosts.find("Traceback")
-    for process, log in hosts.logs.items():
-        hosts.kill(process)
-        print(log.read_text())
-    assert not failures
+    for host in reversed(hosts.all):
+        host.kill()
+        print(host.log.read_text())
 
 
 @pytest.fixture
@@ -85,65 +132,148 @@ def broker(hosts):
     eventually(listens)
 
 
-def check_one_run_per_tick(hosts):
-    def await_runs(count):
-        return eventually(lambda: len(runs := hosts.find(r"report for tick (\d+)")) >= count and runs)
-
-    runs = await_runs(2)
-    hosts.kill(runs[-1][1])
-    ticks = [tick for tick, _ in await_runs(len(runs) + 1)]
-    assert len(ticks) == len(set(ticks))
-
-
-def check_only_the_leader_runs(hosts, server, election, pattern, stop):
-    def active():
-        return {process for _, process in hosts.find(pattern)}
-
-    server.await_waiters(election, 2)
-    count = len(hosts.find(pattern))
-    eventually(lambda: len(hosts.find(pattern)) >= count + 2)
-    (leader,) = active()
-    stop(leader)
-    assert len(eventually(lambda: active() - {leader})) == 1
-
-
-def test_apscheduler_job_runs_once(hosts):
+@pytest.mark.parametrize(("tick", "suffix"), [(WINTER, "@20270327T020000Z"), (SUMMER, "@20270328T010000Z")])
+def test_apscheduler_runs_a_tick_once(hosts, server, name, tick, suffix):
     hosts.save("apscheduler-once", "main.py")
-    for _ in range(3):
-        hosts.start(PYTHON, "main.py")
-    check_one_run_per_tick(hosts)
+    ahead, behind = hosts.scheduler(tick), hosts.scheduler(tick)
+    ahead.reach(tick + 45)
+    ahead.expect(FINISHED)
+    ahead.kill()
+    behind.reach(tick)
+    behind.expect(FINISHED)
+    assert (ahead.count(REPORTED), behind.count(REPORTED)) == (1, 0)
+    assert server.queue(name + suffix)["minimum_hold"]
+
+
+def test_apscheduler_logs_each_run_that_it_cannot_start(hosts, endpoint, client, name):
+    hosts.save("apscheduler-once", "main.py")
+    overlapping, missing, paused, isolated = (hosts.scheduler(SUMMER + day * DAY) for day in range(4))
+    with client.lock(name):
+        overlapping.reach(SUMMER)
+        overlapping.expect("NotAcquired")
+
+    missing.reach(SUMMER + DAY + 5 * MINUTE)
+    missing.expect("was missed by")
+
+    endpoint.responses[ACQUIRE] = lambda _: paused.set_clock(SUMMER + 2 * DAY + 31 * MINUTE)
+    paused.reach(SUMMER + 2 * DAY)
+    paused.expect("TimeoutError: .* too late")
+
+    endpoint.responses[ACQUIRE] = OUTAGE
+    isolated.reach(SUMMER + 3 * DAY)
+    isolated.expect("Unavailable")
+    assert not any(host.count(f"{REPORTED}|{FINISHED}") for host in hosts.all)
 
 
 def test_apscheduler_runs_on_the_leader(hosts, server, name):
-    def depose(_):
-        server.force_release(election, *server.tokens(election))
+    hosts.save("apscheduler-leader", "main.py", takeover=1)
+    leader = hosts.scheduler()
+    eventually(lambda: server.tokens(name))
+    ahead, behind = hosts.scheduler(), hosts.scheduler()
+    for host in ahead, leader, behind:
+        host.reach(WINTER)
+        host.expect(FINISHED)
+    assert [host.count(REPORTED) for host in (ahead, leader, behind)] == [0, 1, 0]
 
-    election = name + "-leader"
+
+def test_apscheduler_starts_while_a_crashed_leader_is_still_elected(hosts, client, name):
     hosts.save("apscheduler-leader", "main.py")
-    for _ in range(3):
-        hosts.start(PYTHON, "main.py")
-    check_only_the_leader_runs(hosts, server, election, r"report with token \d+", depose)
+    with client.lock(name):
+        host = hosts.scheduler()
+        host.reach(WINTER)
+        host.expect("Running job")
+    host.expect(REPORTED)
 
 
-def test_celery_task_runs_once(hosts, broker):
+@pytest.mark.parametrize(
+    ("response", "message"),
+    [
+        (OUTAGE, "RuntimeError: no stable leader"),
+        ((403, {"error": "etcdserver: permission denied"}), "Denied"),
+    ],
+)
+def test_apscheduler_logs_a_tick_without_a_leader(hosts, endpoint, response, message):
+    endpoint.responses[OPEN_SESSION] = response
+    hosts.save("apscheduler-leader", "main.py", takeover=1)
+    host = hosts.scheduler()
+    if response is not OUTAGE:
+        host.expect("no longer campaigning")
+    host.reach(WINTER)
+    host.expect(message)
+
+
+FAIL_ONCE = """
+client.holders("a")  # the pool forks with a running background thread
+
+def print(text, original=print):
+    if not report.request.retries:
+        raise ConnectionError
+    original(text)
+"""
+
+
+def test_celery_runs_a_tick_once_or_fails(hosts, broker, endpoint, server, client, name):
     hosts.save("celery-once", "tasks.py")
     with (hosts.directory / "tasks.py").open("a") as file:
-        file.write('client.holders("a")  # the pool forks with a running background thread\n')
-    for i in range(2):
-        hosts.start(*CELERY, "beat", f"--schedule=beat{i}")
-        hosts.start(
-            *CELERY, "worker", "--pool=prefork", "--concurrency=2", f"--hostname=w{i}", "--without-mingle"
-        )
-    check_one_run_per_tick(hosts)
+        file.write(FAIL_ONCE)
+    first, second, worker = hosts.beat("first"), hosts.beat("second"), hosts.worker(WINTER - 20 * MINUTE)
+
+    # The worker's clock is behind the first beat's, and later ahead of the second's.
+    first.reach(WINTER)
+    worker.expect("Retry in")
+    worker.set_clock(WINTER + 20 * MINUTE)
+    worker.expect("report for 20270327T020000Z with token")
+    second.reach(WINTER + 2 * MINUTE)
+    worker.expect(FINISHED, 2)
+
+    # A beat restarts after a tick, on the day when the offset changes.
+    second.process.terminate()
+    second.process.wait()
+    worker.set_clock(SUMMER + 20 * MINUTE)
+    hosts.beat("second", now=SUMMER + 10 * MINUTE)
+    worker.expect("Retry in", 2)
+    worker.set_clock(SUMMER + 21 * MINUTE)
+    worker.expect("report for 20270328T010000Z with token")
+    eventually(lambda: not server.tokens(name))
+
+    with client.lock(name):
+        first.reach(SUMMER + DAY)
+        worker.expect("NotAcquired: lock")
+
+    worker.set_clock(SUMMER + 2 * DAY + 31 * MINUTE)
+    first.reach(SUMMER + 2 * DAY)
+    worker.expect("TimeoutError: .* too late")
+
+    endpoint.responses[ACQUIRE] = OUTAGE
+    first.reach(SUMMER + 3 * DAY)
+    worker.expect("Unavailable: no endpoint")
+    assert worker.count(REPORTED) == 2
 
 
-def test_celery_beat_runs_on_the_leader(hosts, broker, server, name):
+def test_celery_beat_sends_from_the_leader_or_logs(hosts, broker, endpoint, server, name):
+    flag = "--scheduler=leader:LeaderScheduler"
     hosts.save("celery-once", "tasks.py")
     hosts.save("celery-leader", "leader.py")
-    for i in range(3):
-        hosts.start(
-            *CELERY, "beat", "--scheduler=leader:LeaderScheduler", f"--schedule=beat{i}", "--loglevel=info"
-        )
-    check_only_the_leader_runs(
-        hosts, server, name + "-leader", "Sending due task", subprocess.Popen.terminate
-    )
+    hosts.save("celery-leader", "hasty.py", takeover=0.1)
+    leader = hosts.beat("leader", flag, now=SUMMER - MOMENT)
+    leader.reach(SUMMER)
+    leader.expect(SENT)
+
+    standby = hosts.beat("standby", "--scheduler=hasty:LeaderScheduler", now=SUMMER - MOMENT)
+    standby.reach(SUMMER)
+    standby.expect("Waking up in 1.00 second")
+    assert not standby.count(f"{SENT}|ERROR")
+
+    endpoint.responses[RANGE] = 200, {"header": {"revision": "1", "cluster_id": "1"}}  # no candidates
+    standby.reach(SUMMER + DAY)
+    standby.expect("report may not have been sent")
+    leader.process.terminate()
+    leader.process.wait()
+    endpoint.responses[RANGE] = OUTAGE
+    standby.reach(SUMMER + 2 * DAY)
+    standby.expect("report was not sent")
+    del endpoint.responses[RANGE]
+    standby.process.terminate()
+
+    # At a cold start, the task is due before there is a leader.
+    hosts.beat("leader", flag, now=SUMMER + DAY + 10 * MINUTE).expect(SENT)
