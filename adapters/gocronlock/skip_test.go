@@ -11,6 +11,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 	"github.com/google/uuid"
 	"github.com/jonboulle/clockwork"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
@@ -34,8 +35,11 @@ func newHost(t *testing.T, c *testbed.Cluster, now time.Time) *host {
 	t.Helper()
 	core, logs := observer.New(zap.WarnLevel)
 	h := &host{Host: c.Host(), t: t, clock: clockwork.NewFakeClockAt(now.Local()), logs: logs, outcomes: make(chan error, 10)}
-	h.Etcd().WithLogger(zap.New(core))
-	var err error
+	// Dial has no setting for the logger, so another client replaces the host's.
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: h.Etcd().Endpoints(), Logger: zap.New(core)})
+	testbed.Check(t, errors.Join(err, h.Close(t.Context())))
+	t.Cleanup(func() { _ = etcd.Close() })
+	h.Client = client.New(etcd)
 	h.scheduler, err = gocron.NewScheduler(gocron.WithClock(h.clock), gocron.WithLocation(now.Location()))
 	testbed.Check(t, err)
 	h.scheduler.Start()
