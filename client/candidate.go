@@ -20,6 +20,8 @@ type Candidate struct {
 	onChange       func(fence.Token)
 	// notified is closed after both callbacks of the latest reported term have returned. Only serve changes it.
 	notified chan struct{}
+	// notifier calls onChange.
+	notifier goroutine
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -76,7 +78,8 @@ func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(
 func (c *Candidate) serve(g *Grant) error {
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(c.running, func() { cancel(ErrClosed) })()
+	stop := context.AfterFunc(c.running, func() { cancel(ErrClosed) })
+	defer stop()
 	term := &leadership{held{ctx, cancel, g.s.life}, g.Token(), make(chan struct{})}
 	defer close(term.stopped)
 	if !c.publish(term) {
@@ -85,12 +88,14 @@ func (c *Candidate) serve(g *Grant) error {
 	if c.awaitIdle(term) {
 		notified := make(chan struct{})
 		c.notified = notified
-		go asLeader(func() {
+		go func() {
 			defer close(notified)
+			c.notifier.record()
+			g.s.work.Load().runner.record()
 			c.onChange(term.token)
 			<-term.Done()
 			c.onChange(0)
-		})
+		}()
 	}
 	<-term.Done()
 	g.awaitStop(c.notified)
@@ -180,10 +185,10 @@ func (c *Candidate) StepDown() {
 }
 
 // Close ends the candidate and resigns. It waits up to one TTL for the callback, and then up to two seconds for the
-// cluster. If an election's callback or the function of Lead calls it, that happens in the background. It is idempotent.
+// cluster. If the callback calls it, that happens in the background. It is idempotent.
 func (c *Candidate) Close() {
 	c.stop(ErrClosed)
-	if calledByLeader() {
+	if c.notifier.isCurrent() {
 		return
 	}
 	c.mu.Lock()

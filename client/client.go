@@ -88,7 +88,7 @@ func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	sessions := slices.Collect(maps.Keys(c.sessions))
 	c.mu.Unlock()
-	wait := !calledByLeader()
+	wait := !slices.ContainsFunc(sessions, (*Session).calledByWork)
 	return each(sessions, func(s *Session) error { return s.closeAfterWork(ctx, wait) })
 }
 

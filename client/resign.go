@@ -2,8 +2,9 @@ package client
 
 import (
 	"context"
-	"reflect"
+	"fmt"
 	"runtime"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,19 +13,27 @@ type leaderWork struct {
 	grant *Grant
 	// returned is closed when the work has stopped.
 	returned chan struct{}
+	// runner runs the application's code.
+	runner goroutine
 }
 
 // runWork runs a leader's work, unless the client is closed.
-func (s *Session) runWork(g *Grant, work func(*Grant) error) (err error) {
-	w := &leaderWork{g, make(chan struct{})}
+func (s *Session) runWork(g *Grant, work func(*Grant) error) error {
+	w := &leaderWork{grant: g, returned: make(chan struct{})}
+	w.runner.record()
 	defer close(w.returned)
 	// Client.Close ends open before it loads the work, so at least one of the two sees the other.
 	s.work.Store(w)
 	if s.c.open.Err() != nil {
 		return ErrClosed
 	}
-	asLeader(func() { err = work(g) })
-	return err
+	return work(g)
+}
+
+// calledByWork reports whether the caller is the session's leader work, which must not wait for itself.
+func (s *Session) calledByWork() bool {
+	w := s.work.Load()
+	return w != nil && w.runner.isCurrent()
 }
 
 // closeAfterWork is like Close, but first tells a leader's work to stop and waits for it. That continues in the
@@ -56,23 +65,17 @@ func (g *Grant) awaitStop(stopped <-chan struct{}) {
 	}
 }
 
-// asLeader calls application code that a resignation waits for. Its stack frame is the marker for calledByLeader.
-func asLeader(fn func()) { fn() }
+// goroutine identifies a goroutine, because Close has no argument that could identify its caller. It affects only how
+// long Close blocks, never when a leader resigns.
+type goroutine struct{ id atomic.Uint64 }
 
-// calledByLeader reports whether the caller runs inside asLeader, and would wait for itself if it waited for the
-// resignation. The result affects only how long a Close blocks, never when the leader resigns.
-func calledByLeader() bool {
-	const maxDepth = 1024
-	marker := runtime.FuncForPC(reflect.ValueOf(asLeader).Pointer()).Name()
-	callers := make([]uintptr, maxDepth)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == marker {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
+func (g *goroutine) record() { g.id.Store(goroutineID()) }
+
+func (g *goroutine) isCurrent() bool { return g.id.Load() == goroutineID() }
+
+// goroutineID returns the number in the header of the caller's stack trace.
+func goroutineID() (id uint64) {
+	header := make([]byte, 64)
+	_, _ = fmt.Sscanf(string(header[:runtime.Stack(header, false)]), "goroutine %d", &id) // with 0, Close does not wait
+	return id
 }

@@ -93,6 +93,24 @@ func TestCallbackEndsItsOwnTerm(t *testing.T) {
 	}
 }
 
+func TestLeaderWaitsForAnotherCandidate(t *testing.T) {
+	for _, name := range []string{"close candidate", "close client"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				outer, inner := newElectionFake(t), newElectionFake(t)
+				cand := inner.c.Elect("inner", "", fakeTTL, func(fence.Token) { time.Sleep(time.Second) })
+				synctest.Wait()
+				check(t, outer.c.Lead(t.Context(), "outer", "", fakeTTL, func(context.Context, fence.Token) error {
+					if termEndings[name](inner.c, cand); inner.revocations.Load() == 0 {
+						t.Error("Close returned before the resignation")
+					}
+					return nil
+				}))
+			})
+		})
+	}
+}
+
 func TestClosingTheClientLetsLeadStop(t *testing.T) {
 	for name, closeClient := range map[string]func(context.Context, *Client){
 		"from the work": func(ctx context.Context, c *Client) { _ = c.Close(ctx) },
