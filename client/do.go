@@ -80,6 +80,11 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 		if s.discard(); !leaseEnded(err) {
 			return nil, err
 		}
+		if o.hold.least > 0 {
+			if err := s.abandonMinimum(ctx, name); err != nil {
+				return nil, unavailableIfTimeout(ctx, err)
+			}
+		}
 		if err := sleep(ctx, retryPause); err != nil {
 			return nil, unavailableIfTimeout(ctx, err)
 		}

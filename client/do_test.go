@@ -3,11 +3,15 @@ package client
 import (
 	"context"
 	"io"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/fence"
 )
 
@@ -79,4 +83,40 @@ func TestDoManagesItsSessions(t *testing.T) {
 	wantError(t, c.Etcd().Ctx().Err(), context.Canceled)
 	wantError(t, c.Do(ctx, "a", fail), ErrClosed)
 	wantError(t, dialOwned(t, node).TryDo(ctx, "a", fail), io.EOF)
+}
+
+// The grant arrives after the session has expired, and the outage outlasts the cleanup in the background.
+func TestTryDoDoesNotMeetItsOwnMinimum(t *testing.T) {
+	t.Parallel()
+	type callerKey struct{}
+	failCleanup := func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if ctx.Value(callerKey{}) == nil && (strings.HasSuffix(method, "/LeaseRevoke") || strings.HasSuffix(method, "/Range")) {
+			return io.EOF
+		}
+		return invoke(ctx, method, req, resp, cc, opts...)
+	}
+	etcd := dial(t, clientv3.Config{DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(failCleanup)}}, startCluster(t, 1)...)
+	c, expired := New(etcd.Client), make(chan struct{})
+	expire := sync.OnceFunc(func() {
+		close(expired)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for s := range c.sessions {
+			s.life.end(ErrExpired)
+		}
+	})
+	etcd.received.Store(new(func(_ context.Context, _ string, batch *latchkeyv1.ResultBatch) {
+		for _, result := range batch.GetResults() {
+			if result.GetAcquire().GetAcquired() {
+				expire()
+			}
+		}
+	}))
+	ctx := context.WithValue(t.Context(), callerKey{}, true)
+	check(t, c.TryDo(ctx, "a", func(context.Context, fence.Token) error { return nil }, HoldAtLeast(time.Hour)))
+	select {
+	case <-expired:
+	default:
+		t.Fatal("the test did not reach its precondition")
+	}
 }

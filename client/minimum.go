@@ -93,8 +93,6 @@ func (s *Session) unsettledLocked() (slots []*slot) {
 
 // liftMinimums deletes the hold keys of undelivered tokens after the session's revocation, when no more can start.
 func (sl *slot) liftMinimums(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, closeGrace)
-	defer cancel()
 	resp, err := sl.s.c.read(ctx, sl.key+"-hold-", clientv3.WithPrefix())
 	if err != nil {
 		return err
@@ -105,6 +103,18 @@ func (sl *slot) liftMinimums(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+// abandonMinimum makes sure that an expired session, which has delivered no grant, does not keep a lock busy. Otherwise
+// a retry on a new session could take this one's minimum for another holder.
+func (s *Session) abandonMinimum(ctx context.Context, name string) error {
+	ctx, cancel := s.c.within(ctx)
+	defer cancel()
+	err := s.revokeLease(ctx)
+	if err == nil {
+		err = (&slot{s: s, name: name, key: s.entryKey(name)}).liftMinimums(ctx)
+	}
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // removeUndelivered deletes the grant's entry and hold key after the acquire has failed.

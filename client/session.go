@@ -107,16 +107,26 @@ func (s *Session) revoke(ctx context.Context, unsettled []*slot) error {
 	defer s.c.forget(s)
 	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
 	defer cancel()
+	if err := s.revokeLease(ctx); err != nil {
+		return err
+	}
+	lifting, stop := context.WithTimeout(ctx, closeGrace)
+	defer stop()
+	_ = each(unsettled, func(sl *slot) error { return sl.liftMinimums(lifting) }) // after an error, the minimum runs
+	return nil
+}
+
+// revokeLease returns nil when the lease no longer exists.
+func (s *Session) revokeLease(ctx context.Context) error {
 	leases := (&request{c: s.c}).leases()
 	_, err := hedge.Do(ctx, &s.c.conns.pacer, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 		resp, err := leases.Revoke(ctx, s.id)
 		return resp, s.c.conns.retryForeign(err)
 	})
-	if err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		return err
+	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return nil
 	}
-	_ = each(unsettled, func(sl *slot) error { return sl.liftMinimums(ctx) }) // after an error, the minimum runs
-	return nil
+	return err
 }
 
 // start runs fn beside, unless the session is closed. It ends with life.
