@@ -35,9 +35,6 @@ func (u *useCounts) add(l localLock, delta int) int {
 	return u.counts[l]
 }
 
-// minimumSlack allows for a server that ends a minimum hold late.
-const minimumSlack = time.Second
-
 // tryAcquire is like client.TryAcquire, but returns ErrOverlap if the same client keeps the lock busy.
 func tryAcquire(ctx context.Context, c *client.Client, name string, minimum time.Duration, options ...client.Option) (*client.Grant, error) {
 	l := localLock{c, name}
@@ -49,9 +46,9 @@ func tryAcquire(ctx context.Context, c *client.Client, name string, minimum time
 		}
 		return nil, err
 	}
-	minimumEnd := time.Now().Add(minimum)
+	minimumEnd := time.Now().Add(minimum + min(minimum/10, time.Second)) // the server ends it a little late
 	context.AfterFunc(g.Context(), func() {
-		time.AfterFunc(max(time.Until(minimumEnd), 0)+minimumSlack, func() { localUses.add(l, -1) })
+		time.AfterFunc(time.Until(minimumEnd), func() { localUses.add(l, -1) })
 	})
 	return g, nil
 }
