@@ -18,7 +18,7 @@ import (
 const (
 	day = 24 * time.Hour
 	// explainTimeout bounds the request that only improves the message for a busy lock.
-	explainTimeout = 500 * time.Millisecond
+	explainTimeout = time.Second
 )
 
 var (
