@@ -148,7 +148,7 @@ func (l *Locker) acquire(ctx context.Context, name string) (*client.Grant, error
 
 // claim keeps other hosts from running a tick, until they would be too late for it.
 func (l *Locker) claim(ctx context.Context, name string, tick time.Time) error {
-	g, err := tryAcquire(ctx, l.client, name+"@"+tick.UTC().Format("20060102T150405Z"), 2*l.maxDelay)
+	g, err := tryAcquire(ctx, l.client, tickLock(name, tick), 2*l.maxDelay)
 	if err != nil {
 		return err
 	}

@@ -48,3 +48,8 @@ func tickAt(schedule cron.Schedule, now time.Time, maxDelay time.Duration) time.
 	}
 	return latest
 }
+
+// tickLock returns the name of a tick's lock, which is the same in every time zone.
+func tickLock(jobLock string, tick time.Time) string {
+	return jobLock + "@" + tick.UTC().Format("20060102T150405Z")
+}
