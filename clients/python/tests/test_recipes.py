@@ -174,6 +174,7 @@ def test_apscheduler_runs_on_the_leader(hosts, server, name):
         host.reach(WINTER)
         host.expect(FINISHED)
     assert [host.count(REPORTED) for host in (ahead, leader, behind)] == [0, 1, 0]
+    leader.expect("now leading")
 
 
 def test_apscheduler_starts_while_a_crashed_leader_is_still_elected(hosts, client, name):
@@ -251,29 +252,38 @@ def test_celery_runs_a_tick_once_or_fails(hosts, broker, endpoint, server, clien
 
 
 def test_celery_beat_sends_from_the_leader_or_logs(hosts, broker, endpoint, server, name):
+    # On an ordinary day, beat sleeps for a whole second only after it has handled the tick.
+    tick = SUMMER + DAY
     flag = "--scheduler=leader:LeaderScheduler"
     hosts.save("celery-once", "tasks.py")
     hosts.save("celery-leader", "leader.py")
     hosts.save("celery-leader", "hasty.py", takeover=0.1)
-    leader = hosts.beat("leader", flag, now=SUMMER - MOMENT)
-    leader.reach(SUMMER)
+    leader = hosts.beat("leader", flag, now=tick - MOMENT)
+    leader.reach(tick)
     leader.expect(SENT)
 
-    standby = hosts.beat("standby", "--scheduler=hasty:LeaderScheduler", now=SUMMER - MOMENT)
-    standby.reach(SUMMER)
+    standby = hosts.beat("standby", "--scheduler=hasty:LeaderScheduler", now=tick - MOMENT)
+    standby.reach(tick)
     standby.expect("Waking up in 1.00 second")
     assert not standby.count(f"{SENT}|ERROR")
 
     endpoint.responses[RANGE] = 200, {"header": {"revision": "1", "cluster_id": "1"}}  # no candidates
-    standby.reach(SUMMER + DAY)
+    standby.reach(tick + DAY)
     standby.expect("report may not have been sent")
     leader.process.terminate()
     leader.process.wait()
     endpoint.responses[RANGE] = OUTAGE
-    standby.reach(SUMMER + 2 * DAY)
+    standby.reach(tick + 2 * DAY)
     standby.expect("report was not sent")
     del endpoint.responses[RANGE]
     standby.process.terminate()
 
     # At a cold start, the task is due before there is a leader.
-    hosts.beat("leader", flag, now=SUMMER + DAY + 10 * MINUTE).expect(SENT)
+    leader = hosts.beat("leader", flag, now=tick + DAY + 10)
+    leader.expect(SENT)
+    leader.expect("now leading")
+
+    # Another leader may have sent a task that is long overdue.
+    leader.reach(tick + 2 * DAY + 10 * MINUTE)
+    leader.expect("report is overdue")
+    assert leader.count(SENT) == 1
