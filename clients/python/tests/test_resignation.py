@@ -115,6 +115,48 @@ def test_work_that_hangs_is_given_one_ttl(server, client, name, short_resignatio
     eventually(lambda: "has not stopped within 600 s" in caplog.text)
 
 
+@pytest.mark.parametrize("already_stopping", [False, True])
+def test_cancelled_callback_does_not_count_as_stopped(server, name, caplog, already_stopping):
+    async def main():
+        started, stopping = asyncio.Event(), asyncio.Event()
+        work = asyncio.create_task(asyncio.Event().wait())  # it might be waiting for a thread
+
+        async def on_change(token):
+            started.set()
+            if token is None:
+                stopping.set()
+                await work
+
+        candidate = latchkey.AsyncClient(server.address).elect(name, ttl=600, on_change=on_change)
+        await started.wait()
+        if already_stopping:
+            closing = asyncio.create_task(candidate.close())
+            await stopping.wait()
+            closing.cancel()
+        return candidate
+
+    asyncio.run(asyncio.run(main()).close())
+    assert server.tokens(name)
+    eventually(lambda: "until its lease expires" in caplog.text)
+
+
+def test_second_step_down_waits_too(server, endpoint, name, renewed_tokens):
+    seen = queue.SimpleQueue()
+
+    def on_change(token):
+        seen.put(token)
+        if token is None:
+            renewed_tokens()
+
+    with ThreadPoolExecutor() as pool, latchkey.Client(endpoint.address) as client:
+        candidate = client.elect(name, ttl=600, on_change=on_change)
+        token = seen.get(timeout=PATIENCE)
+        pool.submit(candidate.step_down)
+        assert seen.get(timeout=PATIENCE) is None
+        candidate.step_down()
+        assert token not in server.tokens(name)
+
+
 def test_two_callbacks_close_the_client(server, client, name):
     together, names = threading.Barrier(3, timeout=PATIENCE), [name, name + "-other"]
 
@@ -131,7 +173,8 @@ def test_two_callbacks_close_the_client(server, client, name):
 
 def test_exit_does_not_resign_while_work_may_run(server, name):
     program = """
-import latchkey, sys, threading
+import latchkey, logging, sys, threading
+logging.basicConfig(stream=sys.stdout)
 client, name, started = latchkey.Client(sys.argv[1]), sys.argv[2], threading.Barrier(3)
 
 def work(_token):
@@ -142,6 +185,6 @@ client.elect(name + "-callback", ttl=600, on_change=work)
 threading.Thread(target=lambda: work(client.elect(name, ttl=600).wait_leader()), daemon=True).start()
 started.wait()
 """
-    run_program(program, server.address, name)
+    assert "has not resigned" in " ".join(run_program(program, server.address, name))
     assert server.tokens(name + "-callback")
     assert server.tokens(name)

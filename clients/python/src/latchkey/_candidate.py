@@ -126,8 +126,10 @@ class BaseCandidate:
     def _step_down(self) -> Flag | None:
         """Return a flag that is set after the resignation, or None if there is nothing to wait for."""
         session = self._session
-        if session is None or not session.tokens or not session.lifetime.remaining():
+        if session is None or not session.tokens:
             return None
+        if not session.lifetime.remaining():
+            return session.revoked if session.lifetime.reason == RELEASED else None
         session.lifetime.end(RELEASED)
         self._engine.submit(lambda: session.end(RELEASED))
         return session.revoked
@@ -289,6 +291,14 @@ class AsyncCandidate(BaseCandidate):
                     await result
             except asyncio.CancelledError:
                 if self._task.cancelling():  # otherwise the callback has awaited the work that it cancelled
+                    if token is None:
+                        self._leave_to_expire()
                     raise
             except Exception:
                 self._log_callback_failure()
+
+    def _leave_to_expire(self) -> None:
+        """The loop's shutdown has cancelled the wait for the work, which may continue on a thread."""
+        if self._session is not None and self._session.tokens:
+            self._session.left_to_expire = True
+            log.warning("keeping %s until its lease expires: on_change was cancelled", self._claim.label)

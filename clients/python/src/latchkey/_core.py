@@ -14,7 +14,7 @@ from ._caller import Caller
 from ._claim import Claim, check_seconds
 from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
-from ._engine import current_engine
+from ._engine import current_engine, log
 from ._errors import Error
 from ._flag import Flag, Result
 from ._frames import is_running
@@ -236,6 +236,8 @@ def _release_at_exit() -> None:
     deadline = clock() + EXIT_TIMEOUT
     for released in resignations + [session.revoked for session in closing]:
         released.wait(deadline - clock(), ThreadSleeper())
+    if not all(resigned.is_set for resigned in resignations):
+        log.warning("a candidate has not resigned before the exit; its successor waits for the lease")
     for core in cores:
         if core.transport.events.pending:
             with core.calling(lambda transport: transport.events.close()) as flushed:
