@@ -228,9 +228,8 @@ func TestLockCommandHoldAtLeast(t *testing.T) {
 func TestLockCommandKeepsARejectedMinimum(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t)
-	b := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "10000h", "--", "sh", "-c", "echo $$"))
-	b.out.await(t, "\n")
-	eventually(t, "the command's exit", func() bool { return !alive(must(strconv.Atoi(strings.TrimSpace(b.out.String())))) })
+	b := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "10000h", "--", "true"))
+	b.out.await(t, "limit of 365 days") // printed after the command has exited
 	inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "0", "--", "true")).wantExit(t, 75, "not free")
 	b.Process.Signal(syscall.SIGTERM)
 	if b.wantExit(t, 0, ""); s.Count("L/") != 0 {

@@ -3,10 +3,8 @@
 package clients
 
 import (
-	"bufio"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
@@ -36,18 +34,4 @@ func TestLockCommandLimits(t *testing.T) {
 			t.Errorf("%.40q: got %d, %q; want %d, %q", tc.args, code, said, tc.code, tc.says)
 		}
 	}
-}
-
-func TestLockCommandAnnouncesALongMinimum(t *testing.T) {
-	t.Parallel()
-	cmd := latchkey(t, harness.NewProcess(t), "lock", "a", "--hold-at-least", "8761h", "--", "true")
-	stderr, err := cmd.StderrPipe()
-	harness.Must(t, "pipe", err)
-	harness.Must(t, "start", cmd.Start())
-	kill := time.AfterFunc(harness.LongWait, func() { _ = cmd.Process.Kill() })
-	if line, _ := bufio.NewReader(stderr).ReadString('\n'); !strings.Contains(line, "365 days") {
-		t.Errorf("the command printed %q", line)
-	}
-	kill.Reset(0)
-	_ = cmd.Wait()
 }
