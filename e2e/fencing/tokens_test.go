@@ -44,7 +44,8 @@ type tokenClients struct {
 var tokenRows = map[string]func(*tokenClients, context.Context) (int64, error){
 	"[Lock API](lock-api.md) | `fencing_token`":                                         (*tokenClients).lockAPI,
 	"[Package client](client.md) | `grant.Token()`":                                     (*tokenClients).goClient,
-	"[Python client](python.md) | `grant.token`":                                        (*tokenClients).python,
+	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":       (*tokenClients).pythonDecorator,
+	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                (*tokenClients).python,
 	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                        (*tokenClients).java,
 	"[`latchkey lock`](cli.md) | `LATCHKEY_FENCING_TOKEN` in the command's environment": (*tokenClients).latchkeyLock,
 	"[`etcdctl lock`](#etcdctl-lock) | `CreateRevision` of the key in `ETCD_LOCK_KEY`":  (*tokenClients).etcdctlLock,
@@ -188,9 +189,22 @@ func (c *tokenClients) etcdctlLock(ctx context.Context) (int64, error) {
 }
 
 func (c *tokenClients) python(ctx context.Context) (int64, error) {
-	cmd := exec.CommandContext(ctx, "/usr/bin/python3", "-B", "-c", `import sys, latchkey
+	return c.runPython(ctx, `import sys, latchkey
 with latchkey.Client(sys.argv[1]) as client, client.lock(sys.argv[2], ttl=60) as grant:
-    print(grant.token)`, c.addr, ledger)
+    print(grant.token)`)
+}
+
+func (c *tokenClients) pythonDecorator(ctx context.Context) (int64, error) {
+	return c.runPython(ctx, `import sys, latchkey
+with latchkey.Client(sys.argv[1]) as client:
+    @client.lock(sys.argv[2], ttl=60)
+    def work():
+        print(latchkey.current_grant().token)
+    work()`)
+}
+
+func (c *tokenClients) runPython(ctx context.Context, program string) (int64, error) {
+	cmd := exec.CommandContext(ctx, "/usr/bin/python3", "-B", "-c", program, c.addr, ledger)
 	cmd.Env = append(os.Environ(), "PYTHONPATH=../../clients/python/src")
 	return printedToken(cmd)
 }
