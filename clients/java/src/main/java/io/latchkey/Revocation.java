@@ -13,8 +13,9 @@ record Revocation(Transport transport, String session, String subject, List<Requ
     /** Completes at the first definite responses. After a denial, the retries continue in the background. */
     CompletableFuture<Void> run() {
         return attempt(Pacing.FIRST_PAUSE).exceptionally(e -> {
-            Threads.log(Level.WARNING,
-                    "cannot release " + subject + "; it may last until its lease ends: " + Loop.cause(e), null);
+            String outcome = lifts.isEmpty() ? "it may last until its lease ends"
+                    : "it may stay busy until holdAtLeast has elapsed, although no work ran under it";
+            Threads.log(Level.WARNING, "cannot release " + subject + "; " + outcome + ": " + Loop.cause(e), null);
             return null;
         });
     }

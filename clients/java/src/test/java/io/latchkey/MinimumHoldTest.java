@@ -40,6 +40,21 @@ class MinimumHoldTest extends WithServer {
     }
 
     @Test
+    void warnsOfAMinimumThatItCannotLift() throws Exception {
+        try (Logs logs = new Logs(); Link link = new Link(server.port);
+                LatchkeyClient own = LatchkeyClient.builder(link.address).requestTimeout(SHORT_TTL).build()) {
+            link.dropGrants = true;
+            var future = own.acquireAsync(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofHours(1)));
+            eventually(link::hasStuckConnection);
+            link.down = true;
+            link.silence();
+            future.cancel(false);
+            logs.await("WARNING", "cannot release", name);
+            assertEquals(1, logs.count(name, "holdAtLeast"));
+        }
+    }
+
+    @Test
     void cancelledWaiterLiftsNoOtherMinimum() throws Exception {
         try (LatchkeyClient own = LatchkeyClient.create(server.address)) {
             own.acquireAsync(name, HOUR.clientId("job")).thenAccept(Grant::close).get();
