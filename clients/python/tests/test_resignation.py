@@ -4,6 +4,7 @@ import asyncio
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 from conftest import PATIENCE, eventually, run_program
@@ -169,6 +170,53 @@ def test_two_callbacks_close_the_client(server, client, name):
         client.elect(one, ttl=600, on_change=on_change)
     together.wait()
     eventually(lambda: not any(map(server.tokens, names)))
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_callbacks_close_each_other(server, name, count):
+    client, names = latchkey.Client(server.address), [f"{name}-{i}" for i in range(count)]
+    together = threading.Barrier(count + 1, timeout=PATIENCE)
+
+    def on_change(i, token):
+        if token:
+            together.wait()
+        else:
+            candidates[(i + 1) % count].close()
+
+    candidates = [client.elect(one, ttl=600, on_change=partial(on_change, i)) for i, one in enumerate(names)]
+    together.wait()
+    threading.Thread(target=candidates[0].close, daemon=True).start()
+    eventually(lambda: not any(map(server.tokens, names)))
+    client.close()
+
+
+def test_async_callbacks_step_down_together(server, name):
+    async def main():
+        client, together = latchkey.AsyncClient(server.address), asyncio.Barrier(3)
+
+        async def on_change(token):
+            if token:
+                await together.wait()
+            else:
+                for candidate in candidates:
+                    await candidate.step_down()
+
+        candidates = [client.elect(one, ttl=600, on_change=on_change) for one in (name, name + "-other")]
+        async with asyncio.timeout(PATIENCE):
+            await together.wait()
+            await candidates[0].step_down()
+            await together.abort()
+            await client.close()
+
+    asyncio.run(main())
+
+
+def test_callback_waits_for_another_candidate(server, client, name):
+    seen = queue.SimpleQueue()
+    other = client.elect(name + "-other", ttl=600)
+    assert other.wait_leader(PATIENCE)
+    client.elect(name, ttl=600, on_change=lambda _: (other.close(), seen.put(server.tokens(other.name))))
+    assert seen.get(timeout=PATIENCE) == []
 
 
 def test_exit_does_not_resign_while_work_may_run(server, name):

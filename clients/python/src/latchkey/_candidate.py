@@ -1,6 +1,7 @@
 """An election that runs in the background."""
 
 import asyncio
+import contextlib
 import copy
 import inspect
 import math
@@ -42,6 +43,7 @@ class BaseCandidate:
         self._announced: int | None = None  # the argument of the latest callback
         self._stopped = Flag()  # set when the callback has handled the end of the latest term
         self._stopped.set()
+        self._awaited: list[BaseCandidate] = []  # the candidates that the callback is waiting for
 
     @property
     def token(self) -> int | None:
@@ -149,11 +151,23 @@ class BaseCandidate:
         self._close()
         self._stopped.set()
 
-    @property
-    def _can_wait(self) -> bool:
-        """The resignation waits for the callback, so the callback must not wait for the resignation."""
-        in_callback = current_candidate.get() is self
-        return not (in_callback or self._engine.inherited or self._engine.is_current_thread)
+    @contextlib.contextmanager
+    def _waiting(self) -> Iterator[bool]:
+        """Yield whether the caller may wait. A resignation waits for its callback, which can form a cycle."""
+        caller = current_candidate.get()
+        awaited = caller._awaited if isinstance(caller, BaseCandidate) else []
+        awaited.append(self)  # before the check, so that one of two concurrent callers sees the cycle
+        try:
+            yield not (self._depends_on(caller) or self._engine.inherited or self._engine.is_current_thread)
+        finally:
+            awaited.remove(self)
+
+    def _depends_on(self, candidate: object) -> bool:
+        """Report whether the resignation waits for a candidate's callback, directly or through others."""
+        reached = [self]
+        for one in reached:
+            reached += [other for other in one._awaited.copy() if other not in reached]
+        return candidate in reached
 
     def _check_open(self) -> None:
         if self._engine.inherited:
@@ -196,14 +210,17 @@ class Candidate(BaseCandidate):
 
     def step_down(self) -> None:
         """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        if (resigned := self._step_down()) and self._can_wait:
-            resigned.wait()
+        resigned = self._step_down()
+        with self._waiting() as can_wait:
+            if resigned and can_wait:
+                resigned.wait()
 
     def close(self) -> None:
         """Resign or leave the queue. It is idempotent."""
         finished = self._close()
-        if self._can_wait:
-            finished.wait()
+        with self._waiting() as can_wait:
+            if can_wait:
+                finished.wait()
 
     def _close(self) -> Flag:
         # Without a callback, nothing tells when a daemon thread has stopped working with its token.
@@ -259,14 +276,17 @@ class AsyncCandidate(BaseCandidate):
 
     async def step_down(self) -> None:
         """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        if (resigned := self._step_down()) and self._can_wait:
-            await resigned.wait_async()
+        resigned = self._step_down()
+        with self._waiting() as can_wait:
+            if resigned and can_wait:
+                await resigned.wait_async()
 
     async def close(self) -> None:
         """Resign or leave the queue. It is idempotent."""
         finished = self._close()
-        if self._can_wait:
-            await finished.wait_async()
+        with self._waiting() as can_wait:
+            if can_wait:
+                await finished.wait_async()
 
     async def _follow(self) -> None:
         current_candidate.set(self)
