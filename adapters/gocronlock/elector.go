@@ -92,13 +92,16 @@ func leadsWithin(ctx context.Context, candidate *client.Candidate, d time.Durati
 	return err == nil
 }
 
-// warnOfTakeover reports the runs that were left to the previous leader, whose key may have outlived it.
+// warnOfTakeover reports that a change of leader can lose a run. The previous leader's key may have outlived it, and the
+// standbys leave runs to this host even before its scheduler has started.
 func (s *standby) warnOfTakeover(token fence.Token) {
 	if token == 0 {
 		return
 	}
+	log := s.client.Etcd().GetLogger().Sugar().With("election", s.election)
 	if skipped := s.lastSkip.Swap(nil); skipped != nil {
-		s.client.Etcd().GetLogger().Sugar().Warnw("gocronlock: this host now leads; if the previous leader failed, its last runs are missing",
-			"election", s.election, "last-skipped-run", *skipped)
+		log.Warnw("gocronlock: this host now leads; if the previous leader failed, its last runs are missing", "last-skipped-run", *skipped)
+		return
 	}
+	log.Warn("gocronlock: this host now leads; if its scheduler has just started, a recent run may be missing")
 }

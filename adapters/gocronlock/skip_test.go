@@ -159,13 +159,15 @@ func TestElectorSkipsSilentlyOnlyForALeader(t *testing.T) {
 	c, ctx := testbed.Start(t), t.Context()
 	a, b := newHost(t, c, time.Now()), newHost(t, c, time.Now())
 	first := NewElector(a.Client, "e", "same")
-	a.want(first.IsLeader(ctx), nil, "") // a cold start
+	testbed.Check(t, first.IsLeader(ctx)) // a cold start
 	second := NewElector(b.Client, "e", "same")
 	b.want(second.IsLeader(ctx), ErrNotLeader, "")
 
-	first.Close()
+	// The second host has skipped a tick, which the first would miss if its scheduler had not started yet.
+	first.Close() // waits for the callback that logs
+	a.want(nil, nil, "a recent run may be missing")
 	_, err := second.Wait(ctx)
-	second.Close() // waits for the callback that logs
+	second.Close()
 	b.want(err, nil, "its last runs are missing")
 
 	a.Partition()
