@@ -19,6 +19,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/internal/command/dev"
 	"github.com/latchkey-db/latchkey/internal/node"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -53,6 +54,10 @@ func run(again bool, args, environ []string, stdout, stderr io.Writer) int {
 	if !again {
 		exact = allowSlack()
 	}
+	if len(args) > 0 && args[0] == dev.NodeCommand {
+		args = args[1:]
+		go exitWithParent()
+	}
 	c, err := config.Parse(args, environ)
 	switch {
 	case errors.Is(err, config.ErrHelp):
@@ -68,6 +73,12 @@ func run(again bool, args, environ []string, stdout, stderr io.Writer) int {
 		return fail(stderr, err)
 	}
 	return 0
+}
+
+// exitWithParent ends a node of latchkey dev if that command dies, which closes the node's standard input.
+func exitWithParent() {
+	_, _ = io.Copy(io.Discard, os.Stdin) // an error ends the input too
+	os.Exit(exitFailed)
 }
 
 // fail prints one line and returns the exit code for the error.

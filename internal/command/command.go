@@ -60,7 +60,7 @@ func newRoot(s Streams) *cobra.Command {
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
 	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), usageCommand(s), checkCommand(s),
-		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), kubernetesCommand(s), watchdogCommand(s))
+		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), devCommand(s), kubernetesCommand(s), watchdogCommand(s))
 	root.InitDefaultCompletionCmd()
 	requireSubcommand(subcommand(root, "completion"))
 	return root
