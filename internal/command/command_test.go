@@ -29,7 +29,7 @@ func TestServerHelpListsEveryCommand(t *testing.T) {
 
 func TestKnown(t *testing.T) {
 	for line, want := range map[string]bool{
-		"": false, "--name lock": false, "-h": false, "help": false, "version": false,
+		"": false, "--name lock": false, "-h": false, "help": false, "version": false, "--name dev": false, "dev-node": false,
 		"lock": true, "help locks": true, "completion zsh": true, "__complete lo": true,
 	} {
 		if got := Known(strings.Fields(line)); got != want {
@@ -71,6 +71,12 @@ func TestArguments(t *testing.T) {
 		{"locks ls", 2, "ETCDCTL_DIAL_TIMEOUT is not a valid duration"},
 		{"locks ls --dial-timeout 1s --endpoints ,", 2, "--endpoints is empty"},
 		{"snapshot -data-dir d status missing", 1, "missing: no such file"},
+		{"dev 3", 2, "wrong number of arguments"},
+		{"dev --nodes 0", 2, "--nodes must be between 1 and 9"},
+		{"dev --nodes three", 2, `invalid argument "three"`},
+		{"dev --shards -1", 2, "--shards must be between 1 and 64"},
+		{"dev --port 65531", 2, "--port must be between 0 and 65530"},
+		{"dev --port 0 --dir=", 2, "--dir is empty"},
 		{"completion bash", 0, "__start_latchkey"},
 		{"completion csh", 2, "unknown command"},
 		{"__complete locks fo", 0, "force-release"},

@@ -1,3 +1,3 @@
-// Package command implements the subcommands of the latchkey binary: lock, locks, snapshot, recover
-// and completion. The server itself has no subcommand; package config parses its flags.
+// Package command implements the subcommands of the latchkey binary: dev, lock, locks, snapshot
+// and others. The server itself has no subcommand; package config parses its flags.
 package command

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -79,7 +80,7 @@ func (c *cluster) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer c.background.Wait()
 	defer cancel()
-	if err := c.say("Starting a local cluster in %s", c.dir.path); err != nil {
+	if err := c.say("Starting a local cluster in %s%s", c.dir.path, c.dir.spaceWarning()); err != nil {
 		return err
 	}
 	for _, n := range c.nodes {
@@ -87,16 +88,7 @@ func (c *cluster) run(ctx context.Context) error {
 			return err
 		}
 	}
-	c.background.Go(func() {
-		late, err := awaitReady(ctx, c.nodes)
-		c.post(ctx, func() error {
-			if err != nil {
-				return fmt.Errorf("%s is not ready after %v: %w; its log ends with: %s", late.name, readyTimeout, err, late.logReason())
-			}
-			c.ready = true
-			return c.say("%s", c.summary())
-		})
-	})
+	c.background.Go(func() { c.post(ctx, c.awaitNodes(ctx)) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -109,7 +101,26 @@ func (c *cluster) run(ctx context.Context) error {
 	}
 }
 
-// post has run execute a step, unless the cluster is stopping.
+// awaitNodes waits until all nodes are ready, and returns the step that reports the result.
+func (c *cluster) awaitNodes(ctx context.Context) func() error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	var shards []*latchkeyv1.Shard
+	for _, n := range c.nodes {
+		var err error
+		if shards, err = awaitReady(ctx, n.endpoint); err != nil {
+			return func() error {
+				return fmt.Errorf("%s is not ready after %v: %w; its log ends with: %s", n.name, readyTimeout, err, n.logReason())
+			}
+		}
+	}
+	return func() error {
+		c.ready = true
+		return c.say("%s", c.summary(shards))
+	}
+}
+
+// post passes a step to run, unless the cluster is stopping.
 func (c *cluster) post(ctx context.Context, step func() error) {
 	if ctx.Err() != nil {
 		return

@@ -10,7 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 const (
@@ -48,8 +51,10 @@ func openDirectory(ctx context.Context, c Config) (*directory, error) {
 		d.layout = c.Layout
 		return d, nil
 	}
-	d.path = c.Dir
-	if err := os.MkdirAll(d.path, 0o700); err != nil {
+	if d.path, err = filepath.Abs(c.Dir); err == nil {
+		err = os.MkdirAll(d.path, 0o700)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("create --dir: %w", err)
 	}
 	d.lock, err = fileutil.TryLockFile(filepath.Join(d.path, lockFile), os.O_WRONLY|os.O_CREATE, 0o600)
@@ -106,6 +111,17 @@ func (d *directory) loadLayout(ctx context.Context, c Config) error {
 		return fmt.Errorf("%w; an existing cluster cannot change its --port, so free the port or pass another --dir", err)
 	}
 	return nil
+}
+
+// spaceWarning returns a line, after a line break, if the volume is too full for the nodes to accept writes.
+func (d *directory) spaceWarning() string {
+	usage, err := vfs.Default.GetDiskUsage(d.path)
+	reserve := diskspace.Reserve(usage.TotalBytes)
+	if err != nil || usage.TotalBytes == 0 || usage.AvailBytes >= reserve {
+		return ""
+	}
+	return fmt.Sprintf("\nWarning: the nodes reject writes until this volume has %d MiB free; free some space, or pass a --dir on another volume",
+		diskspace.MiB(reserve))
 }
 
 func (d *directory) temporary() bool { return d.lock == nil }

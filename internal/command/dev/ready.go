@@ -21,46 +21,43 @@ const (
 	probeInterval = 100 * time.Millisecond
 )
 
-// awaitReady waits until every node serves with all features. If one does not, it returns that node.
-func awaitReady(ctx context.Context, nodes []*node) (*node, error) {
-	deadline := time.Now().Add(readyTimeout)
-	for _, n := range nodes {
-		for {
-			err := probe(ctx, n.endpoint)
-			// If the user has enabled authentication in a kept cluster, a rejection is the only sign of life.
-			if err == nil || errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
-				break
-			}
-			if time.Now().After(deadline) || !timing.Sleep(ctx, probeInterval) {
-				return n, err
-			}
+// awaitReady waits until a node serves with all features, or ctx ends. It returns the shards, unless the
+// user has enabled authentication in a kept cluster. The node's rejection is then its only sign of life.
+func awaitReady(ctx context.Context, endpoint string) ([]*latchkeyv1.Shard, error) {
+	for {
+		shards, err := probe(ctx, endpoint)
+		if err == nil || errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+			return shards, nil
+		}
+		if !timing.Sleep(ctx, probeInterval) {
+			return nil, err
 		}
 	}
-	return nil, nil
 }
 
 // probe uses a new connection each time, to avoid gRPC's reconnection backoff.
-func probe(ctx context.Context, endpoint string) error {
+func probe(ctx context.Context, endpoint string) ([]*latchkeyv1.Shard, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := grpc.NewClient("passthrough:///"+endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
 	// A linearizable read of all keys needs a leader of every shard.
 	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}
 	if _, err := pb.NewKVClient(conn).Range(ctx, all); err != nil {
-		return err
+		return nil, err
 	}
 	status, err := latchkeyv1.NewUpgradesClient(conn).GetUpgrade(ctx, new(latchkeyv1.GetUpgradeRequest))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, m := range status.GetMembers() {
 		if m.GetSupported() > status.GetClusterVersion() {
-			return fmt.Errorf("the cluster version is still %d", status.GetClusterVersion())
+			return nil, fmt.Errorf("the cluster version is still %d", status.GetClusterVersion())
 		}
 	}
-	return nil
+	list, err := latchkeyv1.NewPlacementClient(conn).ListShards(ctx, new(latchkeyv1.ListShardsRequest))
+	return list.GetShards(), err
 }

@@ -6,12 +6,15 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"text/tabwriter"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
 // summary tells the user how to reach the cluster, and what to try.
-func (c *cluster) summary() string {
+func (c *cluster) summary(shards []*latchkeyv1.Shard) string {
 	var endpoints []string
 	for _, n := range c.nodes {
 		endpoints = append(endpoints, n.endpoint)
@@ -19,8 +22,12 @@ func (c *cluster) summary() string {
 	all := strings.Join(endpoints, ",")
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nEndpoints: %s\nConsole:   http://%s/ui/\n", all, endpoints[0])
-	if splits := c.dir.layout.splits(); len(splits) > 0 {
-		fmt.Fprintf(&b, "Shards:    created with the split keys %s\n", strings.Join(splits, ", "))
+	if len(shards) > 1 {
+		fmt.Fprintf(&b, "Shards:    %d, split at", len(shards))
+		for _, s := range shards[1:] {
+			fmt.Fprintf(&b, " %q", s.GetStart())
+		}
+		b.WriteByte('\n')
 	}
 
 	table := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -40,12 +47,22 @@ func (c *cluster) summary() string {
 	fmt.Fprintf(&b, "  %s shard list --endpoints %s\n", latchkey, all)
 	fmt.Fprintf(&b, "  %s check --endpoints %s\n", latchkey, all)
 	fmt.Fprintf(&b, "\nKill a node, and list the shards again. The node restarts after %v:\n", restartDelay)
-	fmt.Fprintf(&b, "  %s %d\n", kill, c.nodes[len(c.nodes)-1].process.Process.Pid)
+	fmt.Fprintf(&b, "  %s %d\n", kill, victim(c.nodes, shards).process.Process.Pid)
 
 	if c.dir.temporary() {
 		return b.String() + "\nPress Ctrl-C to stop the cluster and delete its data."
 	}
 	return b.String() + "\nPress Ctrl-C to stop the cluster. Its data stays in " + c.dir.path + "."
+}
+
+// victim returns a node whose death causes a failover. It prefers the last, because the first serves the console.
+func victim(nodes []*node, shards []*latchkeyv1.Shard) *node {
+	for _, n := range slices.Backward(nodes) {
+		if slices.ContainsFunc(shards, func(s *latchkeyv1.Shard) bool { return s.GetLeader().GetName() == n.name }) {
+			return n
+		}
+	}
+	return nodes[len(nodes)-1]
 }
 
 // printToken returns a command that prints the fencing token under latchkey lock.
