@@ -200,7 +200,8 @@ var (
 // wallClocks finds times that jump when the system's clock is set. What the others
 // compute with comes from time.Now and keeps its monotonic reading.
 func wallClocks(s *source) []string {
-	outside := strings.HasPrefix(s.name, "e2e/") || strings.HasPrefix(s.name, "bench/") || strings.HasPrefix(s.name, "tools/")
+	outside := strings.HasPrefix(s.name, "e2e/") || strings.HasPrefix(s.name, "bench/") || strings.HasPrefix(s.name, "tools/") ||
+		strings.Contains("/"+s.name, "/examples/")
 	if s.test() || outside || slices.Contains(wallFiles, s.name) {
 		return nil
 	}

@@ -25,7 +25,7 @@ type group struct {
 // nothing may import a higher layer. Test files are exempt.
 var layers = [][]group{
 	{{"tests", "bench e2e internal/test latchkeytest"}},
-	{{"command", "cmd internal/command"}},
+	{{"command", "cmd internal/command"}, {"examples", "examples"}},
 	{{"node", "internal/node"}},
 	{{"api", "api internal/api"}, {"member", "internal/member"}},
 	{{"lock", "lock"}, {"placement", "placement"}},
@@ -44,9 +44,12 @@ var layers = [][]group{
 // usedOnlyBy restricts some groups to fewer importers than their layer allows. The libraries for applications are
 // in the lowest layers so that they cannot reach the server, but the server must not use them either.
 var usedOnlyBy = map[string][]string{
-	"client": {"command", "tests"},
-	"fence":  {"client", "tests"},
+	"client": {"command", "examples", "tests"},
+	"fence":  {"client", "examples", "tests"},
 }
+
+// usesOnly restricts some groups to fewer imports than their layer allows. Users copy the examples into their own modules.
+var usesOnly = map[string][]string{"examples": {"client", "fence"}}
 
 // groupOf returns the group of a package, or "" if it has none, and that group's index in layers.
 func groupOf(pkg string) (name string, layer int) {
@@ -67,6 +70,9 @@ func groupOf(pkg string) (name string, layer int) {
 func mayImport(pkg, imported string) bool {
 	from, fromLayer := groupOf(pkg)
 	to, toLayer := groupOf(imported)
+	if allowed, ok := usesOnly[from]; ok {
+		return slices.Contains(allowed, to) && !strings.Contains("/"+imported, "/internal/")
+	}
 	users, restricted := usedOnlyBy[to]
 	return from == to || fromLayer < toLayer && (!restricted || slices.Contains(users, from))
 }
@@ -256,6 +262,9 @@ func TestImportFaults(t *testing.T) {
 		{listed{ImportPath: module + "/router", Imports: []string{module + "/client"}}, "router must not import client"},
 		{listed{ImportPath: module + "/lock/queue", Imports: []string{module + "/mvcc"}}, "lock/queue must not import mvcc"},
 		{listed{ImportPath: module + "/internal/base/added", TestImports: []string{module + "/internal/test/testenv"}}, ""},
+		{listed{ImportPath: module + "/examples/job", Imports: []string{module + "/client", module + "/fence"}}, ""},
+		{listed{ImportPath: module + "/examples/job", Imports: []string{module + "/internal/client/hedge"}}, "examples/job must not import internal/client/hedge"},
+		{listed{ImportPath: module + "/examples/job", Imports: []string{module + "/lock"}}, "examples/job must not import lock"},
 		{listed{ImportPath: module + "/internal/basement"}, "internal/basement is in no group; add it to layers"},
 		{listed{ImportPath: module + "/elsewhere"}, "elsewhere is in no group; add it to layers"},
 		{
