@@ -15,7 +15,7 @@ func TestClientsThroughGateway(t *testing.T) {
 	four := []string{"TestEtcdctl", "TestGoClients", "TestMutex"}
 	if testenv.Soak {
 		// These start clusters of their own or need clients in other languages.
-		one = harness.TestsExcept(t, "ThroughGateway|OnFourShards|Frozen|FailsOver|EtcdsMember|^TestReadme(Start|ThreeNodes|Curl|Python)|^TestOther")
+		one = harness.TestsExcept(t, "ThroughGateway|OnFourShards|Frozen|FailsOver|EtcdsMember|^TestReadme(Start|Uses|ThreeNodes|Curl|Python)|^TestOther")
 		four = one
 	}
 	harness.RunThroughGateway(t, "clients", 1, 1, one...)

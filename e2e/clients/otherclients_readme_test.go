@@ -4,7 +4,9 @@ package clients
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -14,15 +16,57 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The curl commands in docs/getting-started.md do what they say.
-func TestReadmeCurl(t *testing.T) {
-	p := harness.NewProcess(t)
-	var script string
-	for _, b := range blocks(t, "sh") {
-		if strings.HasPrefix(b, "curl ") {
-			script = strings.ReplaceAll(b, "localhost:2379", p.Addr)
+const devEndpoints = "127.0.0.1:2379,127.0.0.1:2381,127.0.0.1:2383"
+
+// Every command after the README's quick start works against latchkey dev. One of them compiles client-go.
+func TestReadmeUses(t *testing.T) {
+	const start = "go run ./cmd/latchkey dev\n"
+	_, uses, found := strings.Cut(string(must(os.ReadFile("../../README.md"))), "```sh\n"+start+"```")
+	if !found {
+		t.Fatal("the README starts no cluster")
+	}
+	var commands []string
+	for _, m := range regexp.MustCompile("(?ms)^```sh\n(.*?)\n```").FindAllStringSubmatch(uses, -1) {
+		commands = append(commands, strings.Split(m[1], "\n")...)
+	}
+	steps := []struct{ part, output string }{
+		{"run ./examples/mutex", `the ledger rejects it`},
+		{"run ./examples/election", `(?s)(leads with token.*){3}`},
+		{"k8slock ./examples/election", `(?s)(leads with token.*){2}`},
+		{"run ./examples/job", `runs the report`},
+		{"shard split", `jobs/`},
+		{"shard list", `\A.*\n(.*\n){5}\z`},
+		{"./bench -endpoints " + devEndpoints, `p99`},
+	}
+	if len(commands) != len(steps) {
+		t.Fatalf("the README has the commands %q, want %d", commands, len(steps))
+	}
+	dev, ports := startDev(t, start, os.Environ())
+	endpoints := strings.Join(dev.Endpoints, ",")
+	env := append(os.Environ(), "ETCDCTL_ENDPOINTS="+dev.Endpoints[0])
+	for i, step := range steps {
+		command := commands[i]
+		if !strings.Contains(command, step.part) {
+			t.Fatalf("the command %q does not contain %q", command, step.part)
+		}
+		if strings.Contains(command, "./examples/") {
+			if help := runScript(t, command+" -h", env); !strings.Contains(help, `(default "`+devEndpoints+`")`) {
+				t.Errorf("%s does not use the default ports of latchkey dev:\n%s", command, help)
+			}
+			command += " -endpoints " + endpoints
+		}
+		out := runScript(t, ports.Replace(command), env)
+		t.Logf("%s\n%s", command, out)
+		if !regexp.MustCompile(step.output).MatchString(out) {
+			t.Errorf("the output of %s does not match %q", command, step.output)
 		}
 	}
+}
+
+// The curl commands for etcd's API in docs/getting-started.md do what they say.
+func TestReadmeCurl(t *testing.T) {
+	p := harness.NewProcess(t)
+	script := strings.ReplaceAll(block(t, "curl -s localhost:2379/v3/"), "localhost:2379", p.Addr)
 	out, err := exec.Command("bash", "-euc", script).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)

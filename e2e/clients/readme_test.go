@@ -5,7 +5,6 @@ package clients
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -35,6 +34,17 @@ func blocks(t *testing.T, language string) []string {
 		t.Fatalf("found no %s block", language)
 	}
 	return found
+}
+
+// block returns the first shell block that starts with a prefix.
+func block(t *testing.T, prefix string) string {
+	t.Helper()
+	scripts := blocks(t, "sh")
+	i := slices.IndexFunc(scripts, func(b string) bool { return strings.HasPrefix(b, prefix) })
+	if i < 0 {
+		t.Fatalf("no commands start with %q", prefix)
+	}
+	return scripts[i]
 }
 
 // The quick start starts a server, and runs a command under a lock.
@@ -88,7 +98,8 @@ func TestReadmeStart(t *testing.T) {
 // The lock in docs/getting-started.md runs, and prints a token.
 func TestReadmeLock(t *testing.T) {
 	p := harness.NewProcess(t)
-	program := strings.ReplaceAll(blocks(t, "go")[0], defaultAddr, p.Addr)
+	// The first block is the README's excerpt of examples/mutex.
+	program := strings.ReplaceAll(blocks(t, "go")[1], defaultAddr, p.Addr)
 	path := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(path, []byte(program), 0o600); err != nil {
 		t.Fatal(err)
@@ -117,13 +128,7 @@ func TestReadmeEtcdctl(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var script string
-	for _, b := range blocks(t, "sh") {
-		if strings.HasPrefix(b, "etcdctl ") {
-			script = b
-		}
-	}
-	cmd := exec.Command("bash", "-euc", script)
+	cmd := exec.Command("bash", "-euc", block(t, "etcdctl "))
 	cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "ETCDCTL_ENDPOINTS="+p.Addr)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -142,60 +147,61 @@ func TestReadmeEtcdctl(t *testing.T) {
 	}
 }
 
-// The script in docs/getting-started.md starts three nodes that serve each other's keys.
+// The commands in docs/getting-started.md start three nodes that serve each other's keys.
 func TestReadmeThreeNodes(t *testing.T) {
-	tools, err := harness.Etcdctl()
-	if err != nil {
-		t.Fatal(err)
-	}
-	bin, err := harness.Server()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
-	if err := os.Symlink(bin, filepath.Join(dir, "latchkey")); err != nil {
-		t.Fatal(err)
-	}
-	var script string
-	for _, b := range blocks(t, "sh") {
-		if strings.Contains(b, "start node3 ") {
-			script = b
+	harness.Must(t, "link", os.Symlink(must(harness.Server()), filepath.Join(dir, "latchkey")))
+	env := append(os.Environ(), "PATH="+dir+":"+must(harness.Etcdctl())+":"+os.Getenv("PATH"))
+	dev, ports := startDev(t, block(t, "latchkey dev"), env)
+	out := runScript(t, ports.Replace(block(t, "all=")), env)
+	for _, want := range append([]string{"greeting\nhello from the first node", "IS LEADER"}, dev.Endpoints...) {
+		if !strings.Contains(out, want) {
+			t.Errorf("no %q in:\n%s", want, out)
 		}
 	}
-	stop := blocks(t, "sh")
-	stop = stop[slices.IndexFunc(stop, func(b string) bool { return strings.HasPrefix(b, "kill ") }):]
-	script += stop[0]
-	addrs := make(map[string]string)
-	script = regexp.MustCompile(`\b[123]23(79|80)\b`).ReplaceAllStringFunc(script, func(port string) string {
-		if addrs[port] == "" {
-			addrs[port] = harness.FreeAddr(t)
+	if n := strings.Count(out, " started "); n != 3 {
+		t.Errorf("%d members have started:\n%s", n, out)
+	}
+}
+
+// startDev runs a page's command for latchkey dev on free ports. It also returns the replacement of the default ports.
+func startDev(t *testing.T, script string, env []string) (*harness.Dev, *strings.Replacer) {
+	t.Helper()
+	cmd := exec.Command("bash", "-euc", "exec "+strings.TrimSpace(script)+" --port 0")
+	cmd.Dir, cmd.Env = filepath.Join("..", ".."), env
+	// go run does not pass signals on: the group gets them.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// The harness signals only the first process. This covers a failed start.
+	t.Cleanup(func() {
+		if t.Failed() && cmd.Process != nil {
+			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGINT)
 		}
-		_, port, _ = strings.Cut(addrs[port], ":")
-		return port
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	dev := harness.StartDevCommand(t, cmd)
+	t.Cleanup(func() {
+		if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGINT); err != nil {
+			t.Error(err)
+		}
+		dev.Wait()
+	})
+	if len(dev.Endpoints) != 3 {
+		t.Fatalf("the endpoints are %q", dev.Endpoints)
+	}
+	return dev, strings.NewReplacer(defaultAddr, dev.Endpoints[0], "127.0.0.1:2381", dev.Endpoints[1], "127.0.0.1:2383", dev.Endpoints[2])
+}
+
+// runScript runs commands in the repository's root, and returns their output. The time limit allows for compilation.
+func runScript(t *testing.T, script string, env []string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-euc", script)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "PATH="+dir+":"+tools+":"+os.Getenv("PATH"))
-	// Were a node left, what the script prints must not wait for it, and the group ends it.
+	cmd.Dir, cmd.Env = filepath.Join("..", ".."), env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = time.Second
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	err = cmd.Run()
-	if killed := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); !errors.Is(killed, syscall.ESRCH) {
-		t.Errorf("a node is left: %v", killed)
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
 	}
-	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		t.Fatalf("%v: %s", err, &out)
-	}
-	for _, want := range []string{
-		"node1", "node2", "node3", "greeting\nhello from node1", "IS LEADER",
-		addrs["12379"], addrs["22379"], addrs["32379"], addrs["12380"], addrs["22380"], addrs["32380"],
-	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("no %q in:\n%s", want, &out)
-		}
-	}
+	return string(out)
 }

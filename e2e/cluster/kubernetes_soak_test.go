@@ -22,7 +22,7 @@ func TestKubernetesGuide(t *testing.T) {
 	_, port, err := net.SplitHostPort(harness.FreeAddr(t))
 	c.must(err)
 	page := harness.OpenPage(t, "kube-apiserver.md", "6443", port,
-		"127.0.0.1:12379", c.Nodes[0].Client, "127.0.0.1:22379", c.Nodes[1].Client, "127.0.0.1:32379", c.Nodes[2].Client)
+		"127.0.0.1:2379", c.Nodes[0].Client, "127.0.0.1:2381", c.Nodes[1].Client, "127.0.0.1:2383", c.Nodes[2].Client)
 	page.Env = append(page.Env, "KUBECACHEDIR="+t.TempDir())
 	page.Run("credentials")
 	page.Launch("apiserver")

@@ -51,7 +51,7 @@ func startRecipe(t *testing.T, c cluster) (web, grpc string) {
 	web, grpc = harness.FreeAddr(t), harness.FreeAddr(t)
 	addrs := []string{
 		"127.0.0.1:8080", web, "127.0.0.1:8081", grpc,
-		"127.0.0.1:12379", c.nodes[0].Client, "127.0.0.1:22379", c.nodes[1].Client, "127.0.0.1:32379", c.nodes[2].Client,
+		"127.0.0.1:2379", c.nodes[0].Client, "127.0.0.1:2381", c.nodes[1].Client, "127.0.0.1:2383", c.nodes[2].Client,
 	}
 	for i := 0; i < len(addrs); i += 2 {
 		if !strings.Contains(config, addrs[i]) {

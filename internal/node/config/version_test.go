@@ -19,7 +19,6 @@ func TestVersionsAgree(t *testing.T) {
 		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
 		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
-		"docs/getting-started.md":         artifact,
 		"docs/install.md":                 artifact,
 		"docs/python.md":                  artifact,
 		"docs/java.md":                    artifact,
