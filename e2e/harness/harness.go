@@ -6,15 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
-
-	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 )
 
 // BinaryVariable names the server that another process of the tests has built.
@@ -30,8 +27,8 @@ var Server = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := lookAtSources(); err != nil {
-		return "", fmt.Errorf("look at sources: %w", err)
+	if err := dependOnSources(); err != nil {
+		return "", fmt.Errorf("list sources: %w", err)
 	}
 	path := filepath.Join(dir, "latchkey")
 	if err := buildShared(".", "github.com/latchkey-db/latchkey/cmd/latchkey", path); err != nil {
@@ -39,35 +36,6 @@ var Server = sync.OnceValues(func() (string, error) {
 	}
 	return path, nil
 })
-
-// lookAtSources has the go command keep no result of tests for other sources of the server: it takes a result for current while the files are
-// that the tests themselves have looked at, and the server is built by another process.
-func lookAtSources() error {
-	root, err := os.Getwd()
-	if err != nil {
-		return err
-	}
-	for {
-		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
-			break
-		}
-		if root == filepath.Dir(root) {
-			return os.ErrNotExist
-		}
-		root = filepath.Dir(root)
-	}
-	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case d.IsDir() && strings.HasPrefix(d.Name(), "."):
-			return filepath.SkipDir
-		case strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go"), d.Name() == "go.mod":
-			_, err = os.Stat(path)
-		}
-		return err
-	})
-}
 
 // buildShared builds a command, from within a folder, in another folder that processes
 // share, one at a time, and copies it: the go command leaves a binary that is current as it
@@ -90,7 +58,8 @@ func buildShared(from, command, path string) (err error) {
 		return err
 	}
 	shared := filepath.Join(cache, filepath.Base(path))
-	cmd := releasebuild.Command(context.Background(), shared, command)
+	// The build inherits the environment of go test, and so reuses its compiled packages.
+	cmd := exec.CommandContext(context.Background(), "go", "build", "-ldflags=-s -w", "-o", shared, command)
 	cmd.Dir = from
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)

@@ -2,21 +2,22 @@ package smoke
 
 import (
 	"debug/buildinfo"
+	"os/exec"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// End-to-end tests must run the build that .goreleaser.yaml and the Dockerfile release.
-func TestServerHasTheSettingsOfARelease(t *testing.T) {
+// With another cgo setting than that of go test, the server would need a second compilation of nearly every package.
+func TestServerHasTheSettingsOfTheTests(t *testing.T) {
+	cgo, err := exec.CommandContext(t.Context(), "go", "env", "CGO_ENABLED").Output()
+	want := debug.BuildSetting{Key: "CGO_ENABLED", Value: strings.TrimSpace(string(harness.Must(t, cgo, err)))}
 	server, err := harness.Server()
 	info, err := buildinfo.ReadFile(harness.Must(t, server, err))
-	settings := harness.Must(t, info, err).Settings
-	for _, want := range []debug.BuildSetting{{Key: "CGO_ENABLED", Value: "0"}, {Key: "-trimpath", Value: "true"}} {
-		if !slices.Contains(settings, want) {
-			t.Errorf("the server lacks %v; it has %v", want, settings)
-		}
+	if settings := harness.Must(t, info, err).Settings; !slices.Contains(settings, want) {
+		t.Errorf("the server lacks %v; it has %v", want, settings)
 	}
 }

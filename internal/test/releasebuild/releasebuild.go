@@ -1,4 +1,4 @@
-// Package releasebuild builds programs for tests and benchmarks with the settings of a release. Without cgo, Pebble uses
+// Package releasebuild builds programs for benchmarks, soak runs and upgrade tests with the settings of a release. Without cgo, Pebble uses
 // another allocator and Go uses its own resolver, so the default build is not the one that users run.
 package releasebuild
 
