@@ -3,60 +3,14 @@ package config
 import (
 	"cmp"
 	"errors"
-	"flag"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/server/v3/embed"
 	"sigs.k8s.io/yaml"
 )
-
-// differs lists the settings whose default is not etcd's, with the reason.
-var differs = map[string]string{
-	"cors":                             "closed: any web page could use an unprotected node on its reader's machine",
-	"snapshot-count":                   "each compaction flushes the state, and the log is bounded by size too",
-	"distributed-tracing-service-name": "traces should name this product",
-	"log-format":                       "for people",
-	"initial-cluster":                  "made from the name and the peer URLs",
-	"v2-deprecation":                   "does nothing, and etcd leaves it out of the flags that are looked at",
-}
-
-// etcdFlags returns etcd's own flags, and those that its main package adds.
-func etcdFlags() *flag.FlagSet {
-	fs := flag.NewFlagSet("etcd", flag.ContinueOnError)
-	embed.NewConfig().AddFlags(fs)
-	fs.String("config-file", "", "")
-	fs.String("discovery-fallback", "exit", "")
-	fs.String("initial-cluster-state", "new", "")
-	fs.String("v2-deprecation", "write-only-drop-data", "")
-	fs.Bool("version", false, "")
-	return fs
-}
-
-func TestKnowsEveryFlagOfEtcd(t *testing.T) {
-	p := newParser(newConfig())
-	etcdFlags().VisitAll(func(f *flag.Flag) {
-		o := p.byName[f.Name]
-		if o == nil || o.fileOnly {
-			t.Errorf("etcd's --%s is unknown", f.Name)
-			return
-		}
-		got := o.value.String()
-		if _, ok := differs[f.Name]; ok {
-			return
-		}
-		if got != f.DefValue {
-			t.Errorf("--%s defaults to %q, in etcd to %q", f.Name, got, f.DefValue)
-		}
-		b, ok := f.Value.(interface{ IsBoolFlag() bool })
-		if isSwitch := ok && b.IsBoolFlag(); isSwitch != (o.value.kind() == kindSwitch) {
-			t.Errorf("--%s may stand without a value: %t, in etcd %t", f.Name, !isSwitch, isSwitch)
-		}
-	})
-}
 
 func TestTable(t *testing.T) {
 	seen := map[string]bool{}

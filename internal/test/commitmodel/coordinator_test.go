@@ -1,3 +1,5 @@
+//go:build integration
+
 package commitmodel
 
 // begin has a coordinator draw an id for a transaction and send its Prepares.

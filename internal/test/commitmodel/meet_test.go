@@ -1,3 +1,5 @@
+//go:build integration
+
 package commitmodel
 
 // turn is whether a command may go on that meets others at a shard's leader.

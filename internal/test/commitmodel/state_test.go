@@ -1,3 +1,5 @@
+//go:build integration
+
 package commitmodel
 
 // state is all that a run has come to. It has no pointers and no padding, so that equal

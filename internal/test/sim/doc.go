@@ -12,5 +12,7 @@
 //	checks_test.go    checks of responses, watches and leases
 //	liveness_test.go  the check that available shards serve
 //
+// The scripted scenarios of the safety rules need no build tag. The other tests need the tag integration.
+//
 // LATCHKEY_TEST_SEED replays a test's random choices, but not goroutine scheduling.
 package sim

@@ -1,9 +1,10 @@
+//go:build integration
+
 package sim
 
 import (
 	"errors"
 	"io"
-	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,19 +17,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/router"
 )
-
-// setSpace sets the free space of some nodes. It survives restarts.
-func (c *cluster) setSpace(level diskspace.Level, ids ...uint64) {
-	for _, id := range ids {
-		c.nodes[id-1].space.Store(uint32(level))
-	}
-}
-
-// fill sets the free space, and waits until the cluster has settled.
-func (c *cluster) fill(level diskspace.Level, ids ...uint64) {
-	c.setSpace(level, ids...)
-	time.Sleep(4 * time.Second)
-}
 
 // wantPaused writes a key through a node, and requires that none of that node's data replicas applies anything.
 func (c *cluster) wantPaused(node uint64, key string) {
@@ -44,17 +32,6 @@ func (c *cluster) wantPaused(node uint64, key string) {
 	resp, err := p.router.Range(c.ctx, &pb.RangeRequest{Key: []byte(key), Serializable: true})
 	if time.Sleep(time.Second); err != nil || len(resp.Kvs) != 1 || resp.Kvs[0].ModRevision != rev || applied() != before {
 		c.tb.Fatalf("read %v, %v; applied %d entries", resp, err, applied()-before)
-	}
-}
-
-// free gives a node space, and waits until it serves every shard from a replica that has caught up.
-func (c *cluster) free(node uint64) {
-	c.tb.Helper()
-	c.setSpace(diskspace.Enough, node)
-	p := c.node(node)
-	c.eventually("the replicas serve again", func() bool { return len(p.shards()) == len(p.cluster.State().Map.Ranges()) })
-	if err := p.router.AwaitCaughtUp(c.ctx); err != nil {
-		c.tb.Fatal(err)
 	}
 }
 
@@ -221,21 +198,6 @@ func TestFullDisksWithAFactor(t *testing.T) {
 		c.awaitWiped(4, shardB)
 		time.Sleep(2 * time.Second)
 		p.put(c.tb, "a", "")
-	})
-}
-
-// fillDisks fills one disk at a time, and now and then a second one meanwhile.
-func (ch chaos) fillDisks(w *workload, rnd *rand.Rand) {
-	every(rnd, ch.fills, w.stop, func() {
-		n := w.c.nodes[rnd.IntN(nodes)]
-		w.c.setSpace(diskspace.Full, n.id)
-		time.Sleep(time.Duration(20+rnd.IntN(80)) * tick)
-		if p := n.running(); p != nil {
-			w.tb.Logf("node %d has withdrawn %d replicas", n.id, len(p.local.Layout().Withdrawn))
-		}
-		w.c.setSpace(diskspace.Level(rnd.Uint32N(3)), 1+rnd.Uint64N(nodes))
-		time.Sleep(time.Duration(rnd.IntN(20)) * tick)
-		w.c.setSpace(diskspace.Enough, 1, 2, 3)
 	})
 }
 

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sim
 
 import (
@@ -64,15 +66,6 @@ func runMembers(t *testing.T, o options, f faults, ch chaos, clients int, length
 		w.verify(w.settle())
 		t.Logf("added %d, promoted %d, removed %d, lost %d, wiped %d, resurrected %d", op.added.Load(), op.promoted, op.removed, op.losses, op.wiped, op.resurrected)
 	})
-}
-
-func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // finish has all nodes run whose disks are there, removes the one whose disks are not, and waits until the members are those

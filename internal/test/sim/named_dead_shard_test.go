@@ -1,7 +1,8 @@
+//go:build integration
+
 package sim
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -12,21 +13,6 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
-
-// compactNow compacts at the newest revision, and waits for the shards that can follow.
-func (p *process) compactNow(tb testing.TB) {
-	tb.Helper()
-	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)
-	defer cancel()
-	rev := p.put(tb, "c/newest", "")
-	if _, err := p.router.Compact(ctx, &pb.CompactionRequest{Revision: rev}); err != nil {
-		tb.Fatal(err)
-	}
-	_ = p.router.SweepTo(ctx, rev) // fails for the dead shard
-	if _, err := p.router.AwaitCompacted(ctx); err != nil {
-		tb.Fatalf("wait for the compaction: %v", err)
-	}
-}
 
 // Otherwise the default compaction would make room for it by dropping the other shards' recent history.
 func TestCompactedHistoryOfADeadShardLeavesTheQuota(t *testing.T) {

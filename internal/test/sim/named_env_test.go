@@ -219,3 +219,46 @@ func (p *process) attach(tb testing.TB, key string, id int64) error {
 	_, err := p.router.Put(tb.Context(), &pb.PutRequest{Key: []byte(key), Lease: id})
 	return err
 }
+
+// agree waits until all replicas of a shard have applied the same and swept as far.
+func (c *cluster) agree(ctx context.Context, id uint64) error {
+	for {
+		indexes, swept := make(map[uint64]bool), make(map[int64]bool)
+		for _, p := range c.alive() {
+			if d := p.shards()[id]; d != nil {
+				indexes[d.Replica().Applied()] = true
+				swept[d.Store().Compacted()] = true
+			}
+		}
+		if len(indexes) == 1 && len(swept) == 1 {
+			return nil
+		}
+		if !pause(ctx, 10*time.Millisecond) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// compactNow compacts at the newest revision, and waits for the shards that can follow.
+func (p *process) compactNow(tb testing.TB) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), 10*time.Second)
+	defer cancel()
+	rev := p.put(tb, "c/newest", "")
+	if _, err := p.router.Compact(ctx, &pb.CompactionRequest{Revision: rev}); err != nil {
+		tb.Fatal(err)
+	}
+	_ = p.router.SweepTo(ctx, rev) // fails for the dead shard
+	if _, err := p.router.AwaitCompacted(ctx); err != nil {
+		tb.Fatalf("wait for the compaction: %v", err)
+	}
+}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package sim
 
 import (
@@ -146,25 +148,6 @@ func (w *workload) replicas(t *truth, last int64) {
 	}
 }
 
-// agree waits until all replicas of a shard have applied the same and swept as far.
-func (c *cluster) agree(ctx context.Context, id uint64) error {
-	for {
-		indexes, swept := make(map[uint64]bool), make(map[int64]bool)
-		for _, p := range c.alive() {
-			if d := p.shards()[id]; d != nil {
-				indexes[d.Replica().Applied()] = true
-				swept[d.Store().Compacted()] = true
-			}
-		}
-		if len(indexes) == 1 && len(swept) == 1 {
-			return nil
-		}
-		if !pause(ctx, 10*time.Millisecond) {
-			return context.Cause(ctx)
-		}
-	}
-}
-
 // run lets clients use a cluster that is being broken, and checks everything.
 func run(t *testing.T, o options, f faults, ch chaos, clients int, length time.Duration) {
 	t.Helper()
@@ -195,5 +178,36 @@ func TestRandom(t *testing.T) {
 		run(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400},
 			faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5, slow: 60},
 			chaos{transfers: 15 * time.Millisecond, campaigns: 100 * time.Millisecond, cuts: 500 * time.Millisecond, deaths: 3 * time.Second}, 8, length)
+	}
+}
+
+// Sessions alone, with pauses between the steps of registering and unregistering.
+func TestRandomIdleRegistrations(t *testing.T) {
+	first := testenv.Seed(t)
+	for round := range uint64(testenv.Sized(1, 30)) {
+		untilShown(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400}, func(c *cluster) {
+			w := newWorkload(c.tb, c)
+			c.net.setFaults(faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5})
+			w.start(0)
+			for i := range 40 {
+				w.wg.Go(func() { w.sessionClient(sessionClients + i) })
+			}
+			ch := chaos{transfers: time.Second, cuts: 4 * time.Second}
+			ch.wreak(w)
+			var released calls
+			c.setStall(func(_, _ uint64, at string) time.Duration {
+				if at == "released" {
+					released.next()
+				} else if at != "idle" && at != "registered" {
+					return 0
+				}
+				return time.Duration(c.rnd.IntN(500)) * time.Millisecond
+			})
+			time.Sleep(12 * time.Second)
+			w.verify(w.settle())
+			if released.made() < 5 {
+				c.unshown("too few rounds released a lease")
+			}
+		})
 	}
 }

@@ -4,12 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -54,36 +52,5 @@ func (w *workload) oneSession(rnd *rand.Rand, p *process) {
 	}
 	if w.do(p, &pb.LeaseRevokeRequest{ID: l.id}).outcome == answered {
 		w.gone(rnd, l)
-	}
-}
-
-// Sessions alone, with pauses between the steps of registering and unregistering.
-func TestRandomIdleRegistrations(t *testing.T) {
-	first := testenv.Seed(t)
-	for round := range uint64(testenv.Sized(1, 30)) {
-		untilShown(t, options{seed: first + round, splits: fourShards, snapshotEntries: 400}, func(c *cluster) {
-			w := newWorkload(c.tb, c)
-			c.net.setFaults(faults{lose: 5, repeat: 10, reorder: 10, late: 20 * time.Millisecond, loseCall: 5, loseAnswer: 5})
-			w.start(0)
-			for i := range 40 {
-				w.wg.Go(func() { w.sessionClient(sessionClients + i) })
-			}
-			ch := chaos{transfers: time.Second, cuts: 4 * time.Second}
-			ch.wreak(w)
-			var released calls
-			c.setStall(func(_, _ uint64, at string) time.Duration {
-				if at == "released" {
-					released.next()
-				} else if at != "idle" && at != "registered" {
-					return 0
-				}
-				return time.Duration(c.rnd.IntN(500)) * time.Millisecond
-			})
-			time.Sleep(12 * time.Second)
-			w.verify(w.settle())
-			if released.made() < 5 {
-				c.unshown("too few rounds released a lease")
-			}
-		})
 	}
 }

@@ -1,7 +1,8 @@
+//go:build integration
+
 package sim
 
 import (
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -9,23 +10,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
-
-// slowLinks delays all links of a node in both directions. 0 heals them.
-func (c *cluster) slowLinks(node uint64, oneWay time.Duration) {
-	slow := make(map[link]time.Duration)
-	for _, l := range around(node) {
-		slow[l] = oneWay
-	}
-	c.net.setLinks(slow, time.Time{})
-}
-
-func (ch chaos) slowLinks(w *workload, rnd *rand.Rand) {
-	every(rnd, ch.links, w.stop, func() {
-		w.c.slowLinks(1+rnd.Uint64N(nodes), time.Duration(3+rnd.IntN(4))*tick)
-		time.Sleep(time.Duration(100+rnd.IntN(100)) * tick)
-		w.c.slowLinks(1, 0)
-	})
-}
 
 func TestNodeWithSlowLinksStopsLeading(t *testing.T) {
 	for _, oneWay := range []time.Duration{80 * time.Millisecond, 400 * time.Millisecond} {
