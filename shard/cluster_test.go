@@ -124,6 +124,29 @@ type testNode struct {
 	mu sync.Mutex
 	// recoveries counts the loaded snapshots. Protected by mu.
 	recoveries int
+	// pauses holds the pending pause of each stall point. Protected by mu.
+	pauses map[string]*pause
+}
+
+// pause blocks one goroutine of a node at a stall point.
+type pause struct {
+	reached atomic.Bool
+	resumed chan struct{}
+	// resume is idempotent. A test must call it before it closes the cluster.
+	resume func()
+}
+
+// pauseAt blocks the next goroutine that reaches a stall point.
+func (nd *testNode) pauseAt(at string) *pause {
+	p := &pause{resumed: make(chan struct{})}
+	p.resume = sync.OnceFunc(func() { close(p.resumed) })
+	nd.mu.Lock()
+	defer nd.mu.Unlock()
+	if nd.pauses == nil {
+		nd.pauses = make(map[string]*pause)
+	}
+	nd.pauses[at] = p
+	return p
 }
 
 // recovered returns how many snapshots the node has loaded.
@@ -133,15 +156,21 @@ func (nd *testNode) recovered() int {
 	return nd.recoveries
 }
 
-// stall counts recoveries and delays proposals.
+// stall counts recoveries, delays proposals and applies pauses.
 func (nd *testNode) stall(_ uint64, at string) {
 	if at == "propose" {
 		time.Sleep(time.Duration(nd.slowProposals.Load()))
 	}
 	nd.mu.Lock()
-	defer nd.mu.Unlock()
 	if at == "recover" {
 		nd.recoveries++
+	}
+	p := nd.pauses[at]
+	delete(nd.pauses, at)
+	nd.mu.Unlock()
+	if p != nil {
+		p.reached.Store(true)
+		<-p.resumed
 	}
 }
 
