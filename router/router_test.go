@@ -12,6 +12,7 @@ import (
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,6 +58,8 @@ type testCluster struct {
 	host   *raft.Host
 	shards map[uint64]*shard.Data
 	db     *pebble.DB
+	// stall, if set, is called at each of the replicas' stall points.
+	stall atomic.Pointer[func(shardID uint64, at string)]
 }
 
 // newTestCluster starts the shards of the map. A shard that is to have no leader has a
@@ -67,6 +70,7 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 	if err != nil {
 		t.Fatal(err)
 	}
+	s := &testCluster{db: db, shards: make(map[uint64]*shard.Data)}
 	host, err := raft.OpenHost(raft.HostConfig{
 		MarkJournal: func() error { return nil },
 
@@ -75,11 +79,16 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 		DeploymentID: 1, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 1, ElectionTicks: 10,
 		DB: db, Syncer: raft.NewSyncer(db), StateFS: vfs.NewMem(), TempDir: "tmp", RaftFS: raftvfs.NewMem(),
 		Log: slog.New(slog.DiscardHandler),
+		Stall: func(shardID uint64, at string) {
+			if stall := s.stall.Load(); stall != nil {
+				(*stall)(shardID, at)
+			}
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &testCluster{host: host, db: db, shards: make(map[uint64]*shard.Data)}
+	s.host = host
 	members := map[uint64]string{1: hostID}
 	if leaderless {
 		members[2] = "00000000-0000-4000-8000-000000000002"
@@ -171,6 +180,46 @@ func (s *testCluster) close(t *testing.T) {
 	if err := s.db.Close(); err != nil {
 		t.Error(err)
 	}
+}
+
+// putInFlight starts a put, and pauses it between the allocation of its revision and its proposal. finish resumes the
+// put and waits for it. finish is idempotent, and must be called before close.
+func (s *testCluster) putInFlight(t *testing.T, key string) (rev int64, finish func()) {
+	t.Helper()
+	owner, err := s.routes().span(keys.Point([]byte(key)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	paused, resumed := make(chan struct{}), make(chan struct{})
+	s.stall.Store(new(func(shardID uint64, at string) {
+		if shardID == owner.ShardID() && at == "propose" && s.stall.Swap(nil) != nil {
+			close(paused)
+			<-resumed
+		}
+	}))
+	var putting sync.WaitGroup
+	var resp *pb.PutResponse
+	putting.Go(func() {
+		var err error
+		if resp, err = s.Put(t.Context(), put(key)); err != nil {
+			t.Errorf("put %s: %v", key, err)
+		}
+	})
+	select {
+	case <-paused:
+	case <-time.After(time.Minute):
+		t.Fatalf("the put of %s was not proposed", key)
+	}
+	now, err := s.order.Newest(t.Context())
+	if err != nil {
+		t.Error(err)
+	}
+	return now.Newest, sync.OnceFunc(func() {
+		close(resumed)
+		if putting.Wait(); resp.GetHeader().GetRevision() != now.Newest {
+			t.Errorf("the put of %s has revision %d, want %d", key, resp.GetHeader().GetRevision(), now.Newest)
+		}
+	})
 }
 
 var (
