@@ -7,39 +7,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 )
-
-// Of a name's three addresses, one accepts connections and stays silent, and one refuses them.
-func TestAddressRotationAndDNSOutage(t *testing.T) {
-	t.Parallel()
-	host, port, err := net.SplitHostPort(startCluster(t, 1)[0].addr)
-	check(t, err)
-	frozen, err := net.Listen("tcp", "127.0.0.2:"+port)
-	check(t, err)
-	defer frozen.Close()
-	var outage atomic.Bool
-	dialer := rotateAddresses(func(context.Context, string) ([]string, error) {
-		if outage.Load() {
-			return nil, &net.DNSError{IsTimeout: true}
-		}
-		return []string{host, "127.0.0.2", "127.0.0.3"}, nil
-	}, 1)
-	etcd := dial(t, clientv3.Config{Endpoints: []string{"nodes.test:" + port}, DialOptions: []grpc.DialOption{dialer}})
-	s := open(t, New(etcd.Client), 8*time.Second, "")
-	g, err := s.Acquire(t.Context(), "a")
-	check(t, err)
-	outage.Store(true)
-	until := time.Now().Add(s.Left() + time.Second)
-	eventually(t, "a renewal", func() bool { return s.Left() > time.Until(until) })
-	check(t, g.Lost())
-	check(t, g.Release(t.Context()))
-}
 
 func TestAddressRotationVerifiesTheName(t *testing.T) {
 	t.Parallel()

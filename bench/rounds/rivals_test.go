@@ -3,9 +3,8 @@ package main
 import (
 	"os"
 	"strings"
+	"syscall"
 	"testing"
-
-	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 func TestZooConfigs(t *testing.T) {
@@ -43,13 +42,13 @@ func TestNodesAreEnded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := rig.CPU(r.nodes[0].pid); err != nil {
-		t.Errorf("a node that runs uses nothing: %v", err)
+	if err := syscall.Kill(r.nodes[0].pid, 0); err != nil {
+		t.Errorf("the node does not run: %v", err)
 	}
 	if _, err := r.launch("n2", []string{"/none"}, t.TempDir()); err == nil {
 		t.Fatal("what is not there was started")
 	}
-	if _, err := rig.CPU(r.nodes[0].pid); err == nil {
+	if err := syscall.Kill(r.nodes[0].pid, 0); err == nil {
 		t.Error("the node outlived the start of the cluster that failed")
 	}
 }
