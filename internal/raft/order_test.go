@@ -197,3 +197,69 @@ func TestPromiseEndsWithTheLeadership(t *testing.T) {
 		<-added
 	})
 }
+
+// scriptedOracle passes each request to the test, which sends the first revision, or 0 for a failure.
+type scriptedOracle struct {
+	counter
+	requests chan chan<- int64
+}
+
+func (o *scriptedOracle) Ask(ctx context.Context, count int, _ Leading) (Block, error) {
+	response := make(chan int64, 1)
+	o.requests <- response
+	select {
+	case first := <-response:
+		if first == 0 {
+			return Block{}, ErrNotLeader
+		}
+		return Block{First: first, Newest: first + int64(count) - 1, Compacted: -1}, nil
+	case <-ctx.Done():
+		return Block{}, context.Cause(ctx)
+	}
+}
+
+// A write's revision can wait behind an earlier oracle request, where Promise does not see it. If Promise closes that
+// revision meanwhile, the write needs a new one.
+func TestClosedRevisionIsNotUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		oracle := &scriptedOracle{requests: make(chan chan<- int64, 10)}
+		c := makeCluster(t, 1, cluster{oracle: oracle})
+		defer c.close()
+		nd, _ := c.leader(0)
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		const closed = 2
+
+		ctx, abandon := context.WithCancel(t.Context())
+		defer abandon()
+		calls.Go(func() { _, _ = nd.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("earlier"), Numbers: 1}) })
+		earlier := <-oracle.requests
+		calls.Go(func() {
+			if err := nd.addOnce("x"); err != nil {
+				t.Error(err)
+			}
+		})
+		(<-oracle.requests) <- closed
+
+		promised := make(chan error, 1)
+		calls.Go(func() {
+			_, err := nd.r.Promise(t.Context(), closed, nil)
+			promised <- err
+		})
+		synctest.Wait()
+		earlier <- 0
+		if err := <-promised; err != nil || nd.m.get("x") != 0 {
+			t.Fatalf("promise: %v, with %d writes applied, want none", err, nd.m.get("x"))
+		}
+
+		// The earlier request's retry fails too, and is dropped with its only call.
+		abandon()
+		synctest.Wait()
+		(<-oracle.requests) <- 0
+		time.Sleep(10 * time.Millisecond)
+		if nd.m.get("x") != 0 {
+			t.Fatal("the write applied at the closed revision")
+		}
+		(<-oracle.requests) <- closed + 1
+	})
+}

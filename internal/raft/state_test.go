@@ -2,11 +2,15 @@ package raft
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	raftvfs "github.com/lni/vfs"
 )
 
 // stateDisk is a state on a file system that keeps only synced data after a crash.
@@ -70,6 +74,46 @@ func TestStateHasNoLog(t *testing.T) {
 	d.crash()
 	d.holds("a", []byte("new"))
 	d.holds("b", nil)
+}
+
+// The state has no write-ahead log, so it must be flushed before the Raft log is compacted.
+func TestCompactedWritesSurviveAPowerLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, disk := newCluster(t, 0), vfs.NewCrashableMem()
+		defer c.close()
+		nd := &testNode{id: 1, raftFS: raftvfs.NewMem(), state: disk}
+		c.nodes = append(c.nodes, nd)
+		c.start(nd)
+		c.leader(0)
+		const writes = 10
+		for range writes {
+			if _, err := c.add(nd, "x"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		compacted := nd.r.Applied() - 1
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := nd.r.compactTo(ctx, compacted); err != nil {
+			t.Fatal(err)
+		}
+		log, err := nd.host.nh.GetLogReader(testShard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		await(t, func() bool {
+			first, _ := log.GetRange()
+			return first > compacted
+		})
+
+		nd.state = disk.CrashClone(vfs.CrashCloneCfg{})
+		c.stop(nd)
+		c.start(nd)
+		c.leader(0)
+		if got := nd.m.get("x"); got != writes {
+			t.Errorf("%d of %d writes survived", got, writes)
+		}
+	})
 }
 
 // A loaded snapshot survives a crash intact, and none of the unflushed state that it replaced returns.
