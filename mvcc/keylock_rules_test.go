@@ -50,3 +50,17 @@ func TestWatcherStopsAtAKeyLock(t *testing.T) {
 		t.Errorf("got the events of %q after the commit, want b and c", got)
 	}
 }
+
+// A write conflicts with any key lock, and a read with an exclusive one.
+func TestKeyLockConflicts(t *testing.T) {
+	e := memEnv(t)
+	point := func(key string) []keys.Span { return []keys.Span{keys.Point([]byte(key))} }
+	e.apply(func(w *Writer) {
+		w.Hold("t", 0, keys.NewSet(point("shared")...), keys.NewSet(point("exclusive")...))
+		for key, want := range map[string]struct{ read, write bool }{"free": {}, "shared": {false, true}, "exclusive": {true, true}} {
+			if read, write := w.Meets(point(key), nil), w.Meets(nil, point(key)); read != want.read || write != want.write {
+				t.Errorf("%s key: a read conflicts: %t, a write: %t; want %+v", key, read, write, want)
+			}
+		}
+	})
+}
