@@ -26,7 +26,7 @@ type applier struct {
 	t *testing.T
 }
 
-func runApplier(t *testing.T, test func(*testing.T, applier)) {
+func runApplier(t *testing.T, test func(applier)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -37,7 +37,7 @@ func runApplier(t *testing.T, test func(*testing.T, applier)) {
 		defer func() { _ = b.Close() }()
 		run := nd.data.Apply(b).(*dataRun)
 		run.setShape(Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
-		test(t, applier{run, t})
+		test(applier{run, t})
 	})
 }
 
@@ -90,7 +90,8 @@ var firstAttempt = commit.ID{Node: 1, Boot: 1, Counter: 1}
 
 // Readers have already seen the shard's revision, so nothing may change at or below it.
 func TestStaleRevisionIsRejected(t *testing.T) {
-	runApplier(t, func(t *testing.T, a applier) {
+	runApplier(t, func(a applier) {
+		t := a.t
 		put := a.encode(&pb.PutRequest{Key: []byte("k")})
 		const rev = 10
 		if err := a.at(rev, KindPut, put); err != nil {
@@ -111,7 +112,8 @@ func TestStaleRevisionIsRejected(t *testing.T) {
 func TestLateLeaseCommandSparesALaterGrant(t *testing.T) {
 	for name, kind := range map[string]Kind{"expiry": kindLeaseExpire, "atomic expiry": kindLeaseEnd, "checkpoint": kindLeaseCheckpoint} {
 		t.Run(name, func(t *testing.T) {
-			runApplier(t, func(t *testing.T, a applier) {
+			runApplier(t, func(a applier) {
+				t := a.t
 				const id = 7
 				grant := a.encode(&pb.LeaseGrantRequest{ID: id, TTL: 60})
 				a.must(KindLeaseGrant, grant)
@@ -138,7 +140,8 @@ func TestAbortedTransactionCannotCommit(t *testing.T) {
 	prepare, decide := preparePut(firstAttempt)
 	abort := commit.AppendIDs(nil, firstAttempt)
 	t.Run("late Prepare", func(t *testing.T) {
-		runApplier(t, func(t *testing.T, a applier) {
+		runApplier(t, func(a applier) {
+			t := a.t
 			a.must(kindAbort, abort)
 			if err := a.next(kindPrepare, prepare); !errors.Is(err, ErrAborted) || a.w.HoldsAny() {
 				t.Errorf("got %v, want ErrAborted; keys locked: %t", err, a.w.HoldsAny())
@@ -146,7 +149,8 @@ func TestAbortedTransactionCannotCommit(t *testing.T) {
 		})
 	})
 	t.Run("late decision", func(t *testing.T) {
-		runApplier(t, func(t *testing.T, a applier) {
+		runApplier(t, func(a applier) {
+			t := a.t
 			a.must(kindPrepare, prepare)
 			a.must(kindAbort, abort)
 			if err := a.next(kindDecide, decide); !errors.Is(err, ErrAborted) {
@@ -161,7 +165,8 @@ func TestAbortedTransactionCannotCommit(t *testing.T) {
 
 // A reshard copies neither key locks nor commit records. So a Prepare or a decision that overtakes a Freeze must block it.
 func TestFreezeWaitsForTransactions(t *testing.T) {
-	runApplier(t, func(t *testing.T, a applier) {
+	runApplier(t, func(a applier) {
+		t := a.t
 		prepare, decide := preparePut(firstAttempt)
 		freeze := a.encode(&reshardcmd.Step{Reshard: 5})
 		a.must(kindPrepare, prepare)
