@@ -26,6 +26,7 @@ type unreliablePrimary struct {
 
 // withUnreliablePrimary routes the keys below "m" through an unreliablePrimary.
 func (s *testCluster) withUnreliablePrimary(respond func(context.Context) error) *unreliablePrimary {
+	synctest.Wait()
 	shards := s.routes().shards
 	p := &unreliablePrimary{dataShard: shards[2], respond: respond}
 	shards[2] = p

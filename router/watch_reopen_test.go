@@ -45,9 +45,12 @@ func TestReopenedWatcherKeepsBufferedEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 		drain()
+		if len(got) > 0 {
+			t.Fatalf("got the events of %q before an older write's", got)
+		}
 		before := g.watches[1].merged
 		if len(before.subWatchers[0].buffered) != 1 {
-			t.Fatalf("the event is not buffered; delivered %q", got)
+			t.Fatal("the event is not buffered")
 		}
 
 		// A routing without a predecessor has new handles for all shards, as after a replica move.
