@@ -20,7 +20,7 @@ import (
 const hostID = "00000000-0000-4000-8000-000000000001"
 
 // newSet returns the replicas of a cluster's only node, on memory file systems. The test must drive the set itself.
-func newSet(t *testing.T, state *system.State) *Set {
+func newSet(t *testing.T, state func() *system.State) *Set {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
@@ -35,7 +35,7 @@ func newSet(t *testing.T, state *system.State) *Set {
 	})
 	check(t, err)
 	s := New(Config{
-		Host: host, State: func() (*system.State, <-chan struct{}) { return state, nil },
+		Host: host, State: func() (*system.State, <-chan struct{}) { return state(), nil },
 		Self: 1, First: map[uint64]uint64{1: 1}, HostID: func(uint64) string { return hostID }, Log: log,
 	})
 	t.Cleanup(func() {
@@ -62,7 +62,7 @@ func TestRetiredShardOutlivesTheCopy(t *testing.T) {
 			Cluster: system.ClusterRecord{Epoch: 1}, Placement: system.PlacementRecord{HadFactor: true},
 			Map: shardmap.Map{{Shard: source}}, Shards: map[uint64]system.ShardRecord{source: {ID: source, Replicas: here}},
 		}
-		s := newSet(t, state)
+		s := newSet(t, func() *system.State { return state })
 		wipe := func() (kept bool) {
 			t.Helper()
 			_, err := s.reconcile()
@@ -83,9 +83,11 @@ func TestRetiredShardOutlivesTheCopy(t *testing.T) {
 		}
 		activate(source)
 
-		state.Cluster.Epoch, state.Map = 2, shardmap.Map{{Shard: target}}
-		state.Shards = map[uint64]system.ShardRecord{target: {ID: target, Replicas: here}}
-		state.Retired = map[uint64]system.RetiredRecord{source: {ID: source, Successors: []uint64{target}, Replicas: here}}
+		state = &system.State{
+			Cluster: system.ClusterRecord{Epoch: 2}, Placement: state.Placement,
+			Map: shardmap.Map{{Shard: target}}, Shards: map[uint64]system.ShardRecord{target: {ID: target, Replicas: here}},
+			Retired: map[uint64]system.RetiredRecord{source: {ID: source, Successors: []uint64{target}, Replicas: here}},
+		}
 		if !wipe() {
 			t.Fatal("the source was wiped before the target was active")
 		}
