@@ -55,6 +55,10 @@ func TestExamples(t *testing.T) {
 					t.Parallel()
 					checkInterruptDuringOutage(t, p, example.slow...)
 				})
+				t.Run("dead connection", func(t *testing.T) {
+					t.Parallel()
+					checkDeadConnection(t, p)
+				})
 			}
 		})
 	}
@@ -65,6 +69,20 @@ func queue(t *testing.T, etcd *clientv3.Client, name string) []*mvccpb.KeyValue 
 	t.Helper()
 	resp, err := etcd.Get(t.Context(), name+"/", clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	return harness.Must(t, resp, err).Kvs
+}
+
+// awaitQueue waits until a lock's queue has n entries, and returns them.
+func awaitQueue(t *testing.T, etcd *clientv3.Client, name string, n int) []*mvccpb.KeyValue {
+	t.Helper()
+	for end := time.Now().Add(harness.LongWait); ; time.Sleep(20 * time.Millisecond) {
+		entries := queue(t, etcd, name)
+		if len(entries) >= n {
+			return entries
+		}
+		if time.Now().After(end) {
+			t.Fatalf("the queue is %v, want %d entries", entries, n)
+		}
+	}
 }
 
 func checkReleased(t *testing.T, etcd *clientv3.Client, name string) {
@@ -117,13 +135,7 @@ func checkElection(t *testing.T, p Program, etcd *clientv3.Client) {
 	// The leader and the first waiter lose their sessions. The leader stops, and only the last candidate takes over.
 	run := p.Start(t, 1, "-term", "1h")
 	first := run.Await(`(\w) leads with token (\d+)\n`)
-	candidates := queue(t, etcd, name)
-	for end := time.Now().Add(harness.LongWait); len(candidates) < 3; candidates = queue(t, etcd, name) {
-		if time.Now().After(end) {
-			t.Fatalf("the candidates are %v", candidates)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+	candidates := awaitQueue(t, etcd, name, 3)
 	if token := strconv.FormatInt(candidates[0].CreateRevision, 10); first[2] != token {
 		t.Errorf("the leader's token is %s, want %s", first[2], token)
 	}
@@ -176,4 +188,29 @@ func checkInterruptDuringOutage(t *testing.T, p Program, args ...string) {
 	run.Await("with token")
 	node.Kill()
 	run.Interrupt()
+}
+
+// A connection to a paused node stays open and silent. Only a gRPC keepalive makes etcd's client leave it.
+func checkDeadConnection(t *testing.T, p Program) {
+	t.Helper()
+	link := harness.NewLink(t, harness.NewProcess(t).Addr)
+	run := p.On(link.Addr).Start(t, 1)
+	run.Await("with token")
+	if link.Silence() == 0 {
+		t.Fatal("the example has no connection")
+	}
+	run.Ends() // it fails if a write was in flight
+}
+
+func TestMutexNamesALostSession(t *testing.T) {
+	t.Parallel()
+	node := harness.NewProcess(t)
+	etcd := harness.Dial(t, node.Addr)
+	defer etcd.Close()
+	session, err := concurrency.NewSession(etcd)
+	harness.Must(t, "lock", concurrency.NewMutex(harness.Must(t, session, err), "examples/ledger").Lock(t.Context()))
+	run := Build(t, "../../examples/mutex").On(node.Addr).Start(t, 1)
+	revoked, err := etcd.Revoke(t.Context(), clientv3.LeaseID(awaitQueue(t, etcd, "examples/ledger", 2)[1].Lease))
+	harness.Must(t, revoked, err)
+	run.Fails(concurrency.ErrSessionExpired.Error())
 }

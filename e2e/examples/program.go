@@ -121,6 +121,16 @@ func (r *Run) Fails(message string) string {
 	return r.read(r.stdout)
 }
 
+// Ends waits for all processes to exit by themselves, with any status.
+func (r *Run) Ends() {
+	r.t.Helper()
+	for _, cmd := range r.processes {
+		if err := cmd.Wait(); !cmd.ProcessState.Exited() {
+			r.t.Fatalf("the example did not exit by itself: %v", err)
+		}
+	}
+}
+
 // Interrupt presses Ctrl-C, waits for all processes to fail promptly, and returns their standard output.
 func (r *Run) Interrupt() (out string) {
 	r.t.Helper()

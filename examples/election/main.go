@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -22,8 +23,8 @@ import (
 )
 
 const (
-	// ttl is how many seconds the others wait for a leader that has crashed.
-	ttl = 10
+	// ttl is how many seconds the others wait for a leader that has crashed. It outlasts the keepalive's detection of a frozen node.
+	ttl = 30
 	// timeout bounds the first request, and the cleanup after Ctrl-C.
 	timeout = 5 * time.Second
 )
@@ -41,7 +42,12 @@ func main() {
 func run(endpoints string, term time.Duration) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(endpoints, ",")})
+	etcd, err := clientv3.New(clientv3.Config{
+		Endpoints: strings.Split(endpoints, ","),
+		// Without a keepalive, the client waits forever for a node that has frozen.
+		DialKeepAliveTime:    10 * time.Second,
+		DialKeepAliveTimeout: 3 * time.Second,
+	})
 	if err != nil {
 		return fmt.Errorf("create client: %w", err)
 	}
@@ -91,7 +97,7 @@ func lead(ctx context.Context, etcd *clientv3.Client, name string, work func(ctx
 
 	election := concurrency.NewElection(session, "examples/leader")
 	if err := election.Campaign(ctx, name); err != nil {
-		return fmt.Errorf("campaign: %w", err)
+		return fmt.Errorf("campaign: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	// Campaign also succeeds if the lease has expired during the wait. Proclaim fails then.
 	if err := election.Proclaim(ctx, name); err != nil {

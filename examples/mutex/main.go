@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -25,8 +26,10 @@ import (
 )
 
 const (
-	// ttl is how many seconds the lock outlives a holder that has crashed or paused. Six survive a node failure.
-	ttl = 6
+	// ttl is how many seconds the lock outlives a holder that has crashed or paused. It outlasts the keepalive's detection of a frozen node.
+	ttl = 30
+	// shortTTL keeps the demonstration short. Only the worker that pauses uses it.
+	shortTTL = 6
 	// timeout bounds the first request, and the cleanup after Ctrl-C.
 	timeout = 5 * time.Second
 )
@@ -43,7 +46,12 @@ func main() {
 func run(endpoints string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(endpoints, ",")})
+	etcd, err := clientv3.New(clientv3.Config{
+		Endpoints: strings.Split(endpoints, ","),
+		// Without a keepalive, the client waits forever for a node that has frozen.
+		DialKeepAliveTime:    10 * time.Second,
+		DialKeepAliveTimeout: 3 * time.Second,
+	})
 	if err != nil {
 		return fmt.Errorf("create client: %w", err)
 	}
@@ -68,7 +76,7 @@ func withLock(ctx context.Context, session *concurrency.Session, work func(conte
 
 	mutex := concurrency.NewMutex(session, "examples/ledger")
 	if err := mutex.Lock(ctx); err != nil {
-		return fmt.Errorf("acquire lock: %w", err)
+		return fmt.Errorf("acquire lock: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	defer func() { err = errors.Join(err, mutex.Unlock(context.WithoutCancel(ctx))) }()
 	// The token is the key's create revision. mutex.Header().Revision is not a safe token.
@@ -101,7 +109,7 @@ func (l *ledger) write(token fence.Token, entry string) error {
 
 // pauseHolder plays both workers, which would normally be separate processes.
 func pauseHolder(ctx context.Context, etcd *clientv3.Client) error {
-	a, err := concurrency.NewSession(etcd, concurrency.WithTTL(ttl))
+	a, err := concurrency.NewSession(etcd, concurrency.WithTTL(shortTTL))
 	if err != nil {
 		return fmt.Errorf("open session: %w", err)
 	}
@@ -121,7 +129,7 @@ func pauseHolder(ctx context.Context, etcd *clientv3.Client) error {
 		if err := write("a", token); err != nil {
 			return err
 		}
-		fmt.Printf("a pauses, and b waits up to %d s for a's lease to expire\n", ttl)
+		fmt.Printf("a pauses, and b waits up to %d s for a's lease to expire\n", shortTTL)
 		a.Orphan() // a paused process renews nothing
 		if err := withLock(ctx, b, func(_ context.Context, token fence.Token) error { return write("b", token) }); err != nil {
 			return err
