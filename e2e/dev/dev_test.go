@@ -18,6 +18,18 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
+// Under go run, only the printed PID reaches the command.
+func TestSummaryOfOneNode(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDev(t, "--nodes", "1")
+	if strings.Contains(d.Output(), "Kill a node") {
+		t.Errorf("a single node has no failover to suggest:\n%s", d.Output())
+	}
+	if pid := process(t, d, `or end PID (\d+)`).Pid; pid != d.Cmd.Process.Pid {
+		t.Errorf("the summary has the PID %d, want %d", pid, d.Cmd.Process.Pid)
+	}
+}
+
 func TestSuggestedCommandsAndFailover(t *testing.T) {
 	t.Parallel()
 	d := harness.StartDev(t)

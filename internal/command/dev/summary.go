@@ -46,13 +46,17 @@ func (c *cluster) summary(shards []*latchkeyv1.Shard) string {
 	fmt.Fprintf(&b, "  %s lock deploy --endpoints %s -- %s\n", latchkey, all, printToken())
 	fmt.Fprintf(&b, "  %s shard list --endpoints %s\n", latchkey, all)
 	fmt.Fprintf(&b, "  %s check --endpoints %s\n", latchkey, all)
-	fmt.Fprintf(&b, "\nKill a node, and list the shards again. The node restarts after %v:\n", restartDelay)
-	fmt.Fprintf(&b, "  %s %d\n", kill, victim(c.nodes, shards).process.Process.Pid)
-
-	if c.dir.temporary() {
-		return b.String() + "\nPress Ctrl-C to stop the cluster and delete its data."
+	if len(c.nodes) >= 3 { // a smaller cluster tolerates no failure
+		fmt.Fprintf(&b, "\nKill a node, and list the shards again. The node restarts after %v:\n", restartDelay)
+		fmt.Fprintf(&b, "  %s %d\n", kill, victim(c.nodes, shards).process.Process.Pid)
 	}
-	return b.String() + "\nPress Ctrl-C to stop the cluster. Its data stays in " + c.dir.path + "."
+
+	// Under go run, the shell knows only the PID of the go command, which forwards no signal.
+	fmt.Fprintf(&b, "\nPress Ctrl-C, or end PID %d, to stop the cluster", os.Getpid())
+	if c.dir.temporary() {
+		return b.String() + " and delete its data."
+	}
+	return b.String() + ". Its data stays in " + c.dir.path + "."
 }
 
 // victim returns a node whose death causes a failover. It prefers the last, because the first serves the console.
