@@ -197,6 +197,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if err := awaitServer(ctx, o.endpoints); err != nil {
+		return err
+	}
 	conns, hangUp, err := o.dial()
 	defer hangUp()
 	if err != nil {

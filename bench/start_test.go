@@ -37,3 +37,17 @@ func TestStrayArgumentsAreRejected(t *testing.T) {
 		t.Error("parsed merge after flags")
 	}
 }
+
+func TestMissingServerIsReported(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	endpoint := listener.Addr().String()
+	listener.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if err := run(ctx, []string{"-endpoints", endpoint}, io.Discard); err == nil || !strings.Contains(err.Error(), "no server listens at "+endpoint) {
+		t.Errorf("got %v", err)
+	}
+}
