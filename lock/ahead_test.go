@@ -3,12 +3,15 @@ package lock
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // A lock that goes from hand to hand costs each one renewal ahead, and no proof.
 func TestHandOffsAskedAhead(t *testing.T) {
 	run(t, whole, func(e *env) {
+		// A waiter can see a release before the replica has recorded it as applied, and would then renew again.
+		e.passing = synctest.Wait
 		var all []*acquiring
 		for i := range 10 {
 			all = append(all, e.acquire(ask(fmt.Sprint("client ", i))))
