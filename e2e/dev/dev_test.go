@@ -62,12 +62,13 @@ func TestSuggestedCommandsAndFailover(t *testing.T) {
 
 func TestNothingOutlivesTheCommand(t *testing.T) {
 	t.Parallel()
+	// Under nohup, the command would inherit an ignored SIGHUP. A handled one is not inherited.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	t.Cleanup(func() { signal.Stop(hangups) })
 	for sig, code := range map[syscall.Signal]int{syscall.SIGINT: 0, syscall.SIGTERM: 0, syscall.SIGHUP: 0, syscall.SIGKILL: -1} {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
-			if sig == syscall.SIGHUP && signal.Ignored(sig) {
-				t.Skip("the test runs under nohup")
-			}
 			cmd, tmp := command(t, "--nodes", "2", "--shards", "1")
 			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // as in a terminal, whose session does not include init
 			d := harness.StartDevCommand(t, cmd)
