@@ -56,3 +56,15 @@ func TestConnectionIsTriedAnew(t *testing.T) {
 		t.Error("one attempt takes as long as a silent node is waited for")
 	}
 }
+
+func TestSilentAddressIsSkipped(t *testing.T) {
+	t.Parallel()
+	n := start(t, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), n.meshes[1].cfg.dialing()/2)
+	defer cancel()
+	conn, err := n.meshes[1].dialAny(ctx, "tcp", []string{unheard(t), n.doors[2].Addr().String()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+}
