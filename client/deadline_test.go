@@ -3,20 +3,16 @@ package client
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 // pausingServer plays a server that accepts renewals by one gRPC method. The client is paused for a tenth of the TTL
@@ -95,15 +91,7 @@ func TestDeadlineCountsFromTheRequest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := pausingServer{&fake{clock: testClock{began: time.Now()}}, method, make(chan time.Duration, 100)}
-				etcd, err := clientv3.New(clientv3.Config{
-					Endpoints: []string{"127.0.0.1:1"}, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
-					DialOptions: []grpc.DialOption{
-						grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }),
-						grpc.WithChainUnaryInterceptor(s.unary), grpc.WithChainStreamInterceptor(s.stream),
-					},
-				})
-				check(t, err)
-				t.Cleanup(func() { _ = etcd.Close(); time.Sleep(time.Minute) })
+				etcd := interceptedClient(t, s.unary, s.stream)
 				connectionsOf(etcd).suspend = &suspendCheck{clock: s.clock.now}
 				session := open(t, New(etcd), fakeTTL, "")
 				session.c.transport.Await(t.Context())

@@ -55,19 +55,27 @@ type fakeMonitor struct {
 	deleted func()
 }
 
-// newFake must be called in a synctest bubble.
-func newFake(t *testing.T) *fake {
+// interceptedClient returns an etcd client that never connects, so that the interceptors play the server.
+// It must be called in a synctest bubble.
+func interceptedClient(t *testing.T, unary grpc.UnaryClientInterceptor, stream grpc.StreamClientInterceptor) *clientv3.Client {
 	t.Helper()
-	f := &fake{clock: testClock{began: time.Now()}, monitors: make(chan fakeMonitor, 1000), hangUp: make(chan struct{})}
 	etcd, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{"127.0.0.1:1"}, Logger: etcdlog.New(slog.New(slog.DiscardHandler)),
 		DialOptions: []grpc.DialOption{
 			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }),
-			grpc.WithChainUnaryInterceptor(f.unary), grpc.WithChainStreamInterceptor(f.stream),
+			grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream),
 		},
 	})
 	check(t, err)
 	t.Cleanup(func() { _ = etcd.Close(); time.Sleep(time.Minute) })
+	return etcd
+}
+
+// newFake must be called in a synctest bubble.
+func newFake(t *testing.T) *fake {
+	t.Helper()
+	f := &fake{clock: testClock{began: time.Now()}, monitors: make(chan fakeMonitor, 1000), hangUp: make(chan struct{})}
+	etcd := interceptedClient(t, f.unary, f.stream)
 	connectionsOf(etcd).suspend = &suspendCheck{clock: func() time.Duration { f.clockReads.Add(1); return f.clock.now() }}
 	f.Session = open(t, New(etcd), fakeTTL, "")
 	return f
