@@ -9,39 +9,48 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement/internal/probation"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
 	// voterDeadAfter bounds the time for which a voter may lag or be silent before a standby replaces it.
 	voterDeadAfter = 30 * time.Second
-	// steadyAfter is how long a standby must keep up before it may displace a live voter. That doubles each time
-	// the node was dead, up to maxRelapses times. A gap of longGap starts it again.
+	// steadyAfter is how long a standby must keep up before it may displace a live voter. A gap of longGap restarts that time.
 	steadyAfter = 10 * time.Second
-	maxRelapses = 6
 	longGap     = 3 * time.Second
 )
 
+// steadyTerms lengthen steadyAfter each time the node was dead.
+var steadyTerms = probation.Terms{Initial: steadyAfter, First: 2 * steadyAfter, Max: 64 * steadyAfter}
+
 // uptime is a leader's observation of a system replica.
 type uptime struct {
-	up, down time.Duration
-	dead     bool
-	relapses int
+	down      time.Duration
+	dead      bool
+	probation probation.Probation
 }
 
 // observed returns the uptime one interval later.
 func (u uptime) observed(keepsUp bool, deadAfter time.Duration) uptime {
 	if keepsUp {
-		return uptime{up: u.up + interval, relapses: u.relapses}
+		u.probation.Serve(steadyTerms, interval)
+		return uptime{probation: u.probation}
 	}
-	if u.down += interval; u.down >= longGap {
-		u.up = 0
+	u.down += interval
+	if u.down >= longGap {
+		u.probation.Restart()
 	}
 	if u.down >= deadAfter && !u.dead {
-		u.dead, u.relapses = true, min(u.relapses+1, maxRelapses)
+		u.dead = true
+		u.probation.Fail()
 	}
 	return u
 }
+
+func (u uptime) steady() bool { return u.probation.Over(steadyTerms) }
+
+func (u uptime) relapses() int { return u.probation.Failures() }
 
 // uptimes has the observations of one term, by node.
 type uptimes struct {
@@ -96,7 +105,7 @@ func chooseStandbys(state *system.State, leader uint64, seen map[uint64]uptime) 
 		return !joined || n.Learner || n.Leaving || n.ID != leader && n.Standby && u.down > 0
 	})
 	chosen, inZone := make(map[uint64]bool), make(map[string]int)
-	unsteady := func(n system.NodeRecord) bool { return n.Standby && seen[n.ID].up < steadyAfter<<seen[n.ID].relapses }
+	unsteady := func(n system.NodeRecord) bool { return n.Standby && !seen[n.ID].steady() }
 	for range min(state.Placement.SystemVoters, len(candidates)) {
 		best := slices.MinFunc(candidates, func(a, b system.NodeRecord) int {
 			return cmp.Or(
@@ -109,7 +118,7 @@ func chooseStandbys(state *system.State, leader uint64, seen map[uint64]uptime) 
 				cmp.Compare(state.LeaderRank(a.ID), state.LeaderRank(b.ID)),
 				falseFirst(a.Standby, b.Standby),
 				cmp.Compare(seen[a.ID].down, seen[b.ID].down),
-				cmp.Compare(seen[a.ID].relapses, seen[b.ID].relapses),
+				cmp.Compare(seen[a.ID].relapses(), seen[b.ID].relapses()),
 			)
 		})
 		chosen[best.ID] = true
