@@ -16,7 +16,7 @@ import (
 func (s *service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
 		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
-		Condition: s.condition, Changed: s.spaceChanged,
+		Condition: s.condition, Changed: s.changed,
 		Send: func(ctx context.Context, node uint64, report []byte) error {
 			return remote.SendReport(ctx, s.node.Network, node, report)
 		},
@@ -47,7 +47,7 @@ func (s *service) startResharding() {
 func (s *service) driveMembers() *members.Driver {
 	return members.Start(members.Config{
 		Record: s.node.Cluster, Groups: s.node.Groups, Applied: s.node.Applied, Log: s.c.Log,
-		Yield: s.spreader.Yield, Linger: s.c.Timeout,
+		Yield: s.policy.Yield, Linger: s.c.Timeout,
 		Host: func(shardID, node uint64) string {
 			if shardID == shardmap.SystemShard {
 				return s.c.SystemHostID(node)

@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
@@ -18,7 +17,7 @@ import (
 // a suspended process draws no conclusion from old reports.
 const spaceRounds = 8
 
-// spaceWatch moves the leaders off a node that is short of disk space, and pauses its data replicas while the disk is full.
+// spaceWatch pauses a node's data replicas while its disk is full.
 // See docs/design/full-disks.md.
 type spaceWatch struct {
 	*service
@@ -27,7 +26,6 @@ type spaceWatch struct {
 	withdrawals map[uint64]*withdrawal
 	// withdrawn and paused are the sets that are in effect.
 	withdrawn, paused map[uint64]bool
-	transferring      atomic.Bool
 }
 
 // withdrawal is the state of a replica that serves no requests. It is about to pause, paused, or catching up.
@@ -59,19 +57,13 @@ func (s *service) WatchSpace(ctx context.Context) {
 		}
 	}
 	w.apply()
-	s.c.Go(func() { periodic.Run(ctx, s.c.Election/spaceRounds, func() { w.round(ctx) }) })
+	s.c.Go(func() { periodic.Run(ctx, s.c.Election/spaceRounds, w.round) })
 }
 
-func (w *spaceWatch) round(ctx context.Context) {
+func (w *spaceWatch) round() {
 	if level := w.space(); level != w.level {
 		w.level = level
-		select {
-		case w.spaceChanged <- struct{}{}:
-		default:
-		}
-	}
-	if w.level != diskspace.Enough {
-		w.transferLeaders(ctx)
+		w.reportNow()
 	}
 	if w.level != diskspace.Full && len(w.withdrawals) == 0 {
 		return
@@ -88,20 +80,6 @@ func (w *spaceWatch) round(ctx context.Context) {
 
 func (w *spaceWatch) stores(state *system.State, shardID uint64) bool {
 	return state.Active(shardID) && state.ReplicaOf(shardID, w.c.Self) != 0
-}
-
-// transferLeaders offers this node's leaderships to nodes with more space, in the background.
-func (w *spaceWatch) transferLeaders(ctx context.Context) {
-	if !w.running.Load() || w.c.ManualLeaders || w.leaving.Load() || !w.transferring.CompareAndSwap(false, true) {
-		return
-	}
-	w.c.Go(func() {
-		defer w.transferring.Store(false)
-		w.spreader.Shed(ctx, func(node uint64) bool {
-			c := w.c.Board.Condition(node)
-			return w.c.Board.Up(node) && c.Space < w.space() && !c.SlowLinks && !w.peerDiskSlow(ctx, node)
-		})
-	})
 }
 
 // advance takes one round's step for a replica.

@@ -3,29 +3,54 @@ package placement
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/leadership"
 )
 
-func (s *service) newSpreader() *leadership.Spreader {
-	return leadership.NewSpreader(leadership.Config{
+func (s *service) newPolicy() *leadership.Policy {
+	return leadership.NewPolicy(leadership.Config{
 		Self: s.c.Self, Members: s.c.Roster, System: s.node.Cluster.Replica(), Data: s.replicas.Groups,
 		State: s.node.Cluster.State, Reported: func(shardID uint64) uint64 {
 			report, _ := s.c.Board.Shard(shardID)
 			return report.Node
 		},
-		Applied: s.node.Applied, Slow: s.peerImpaired, Fitness: s.fitnessOf, Release: s.node.Cluster.Release, Election: s.c.Election, Log: s.c.Log,
+		Measure: (&monitor{service: s}).round, Health: s.conditionOf, FastQuorum: s.fastQuorum,
+		Applied: s.node.Applied, TakeOver: s.askToTakeOver, Release: s.node.Cluster.Release,
+		Election: s.c.Election, Go: s.c.Go, Log: s.c.Log,
 	})
 }
 
-// startLeading starts leader balancing, fast failover and the policies for slow disks and links.
+func (s *service) fastQuorum(voters []uint64) []uint64 {
+	if fast := s.disk.FastQuorum(voters); fast != nil {
+		return fast
+	}
+	return s.links.FastQuorum(voters)
+}
+
+func (s *service) askToTakeOver(ctx context.Context, node, shardID uint64, from raft.Leader) {
+	ctx, cancel := context.WithTimeout(ctx, s.c.Timeout)
+	defer cancel()
+	_ = remote.TakeOver(ctx, s.node.Network, node, shardID, from) // a later round retries
+}
+
+// TakeOver is remote.Server.TakeOver. The term makes a late or duplicate request harmless.
+func (s *service) TakeOver(shardID uint64, from raft.Leader) {
+	for _, r := range s.candidates() {
+		if r.ShardID() == shardID && r.Leader() == from && !s.Unfit() && !s.condition().Impaired() {
+			r.Campaign(from.ReplicaID)
+		}
+	}
+}
+
+// startLeading starts the leader policy and fast failover.
 func (s *service) startLeading(ctx context.Context) {
 	if s.c.ManualLeaders {
 		return
 	}
-	s.spreader.Start()
+	s.policy.Start(ctx)
 	s.succession.Start(s.candidates())
 	s.c.Go(func() { s.followLayout(ctx) })
-	s.c.Go(func() { s.watchLatencies(ctx) })
 }
 
 // followLayout keeps fast failover in step with the shards that serve, until ctx ends.
@@ -63,7 +88,7 @@ func (s *service) Unfit() bool { return s.leaving.Load() || s.c.Roster.Leaving()
 
 // MoveLeaders transfers this node's leaderships to another, and reports whether that took over the system shard.
 func (s *service) MoveLeaders(ctx context.Context, node uint64) bool {
-	return s.spreader.Move(ctx, node)
+	return s.policy.Move(ctx, node)
 }
 
 // Leave transfers this node's leaderships before it stops, and declines new ones.
@@ -75,7 +100,7 @@ func (s *service) Leave(ctx context.Context) {
 
 // DrainLeaders transfers this node's leaderships to any other nodes.
 func (s *service) DrainLeaders(ctx context.Context) {
-	if s.spreader != nil {
-		s.spreader.Drain(ctx)
+	if s.policy != nil {
+		s.policy.Drain(ctx)
 	}
 }

@@ -3,47 +3,19 @@ package placement
 import (
 	"context"
 	"log/slog"
-	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/preference"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Fitness is remote.Server.Fitness.
-func (s *service) Fitness() (epoch int64) {
-	if !s.running.Load() || s.Unfit() || s.impaired() || s.node.Cluster.State().Nodes[s.c.Self].Draining ||
-		slices.ContainsFunc(s.c.Roster.Voters(), s.node.Detoured) {
-		s.fitEpoch.Store(0)
-		return 0
-	}
-	s.fitEpoch.CompareAndSwap(0, rand.Int64()|1)
-	return s.fitEpoch.Load()
-}
-
-// fitnessOf is leadership.Config.Fitness.
-func (s *service) fitnessOf(ctx context.Context, node uint64) (epoch int64) {
-	if node == s.c.Self {
-		return s.Fitness()
-	}
-	ctx, cancel := context.WithTimeout(ctx, s.node.Cluster.Replica().AnswerTimeout())
-	defer cancel()
-	epoch, err := remote.Fitness(ctx, s.node.Network, node)
-	if err != nil {
-		return 0
-	}
-	return epoch
-}
-
 // probation is driver.Config.Probation.
 func (s *service) probation(node uint64) (left time.Duration, unfit bool) {
 	if !s.running.Load() {
-		return 0, false // the driver starts before the spreader exists
+		return 0, false // the driver starts before the policy exists
 	}
-	return s.spreader.Probation(node)
+	return s.policy.Probation(node)
 }
 
 // seedPreference sets the node's initial leader preference, unless the cluster has ever had one. It waits until

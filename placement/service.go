@@ -17,11 +17,11 @@ import (
 
 // service implements control.Service. Each field is set by the step that its comment names, and is read-only afterwards.
 type service struct {
-	// c, disk, links, succession and spaceChanged are set by NewService.
-	c            control.Config
-	disk, links  *leadership.Disk
-	spaceChanged chan struct{}
-	succession   *leadership.Succession
+	// c, disk, links, succession and changed are set by NewService.
+	c           control.Config
+	disk, links *leadership.Detector
+	changed     chan struct{}
+	succession  *leadership.Succession
 	// node and replicas are set by Open.
 	node     control.Node
 	replicas *replicas.Set
@@ -29,23 +29,24 @@ type service struct {
 	resharder *reshard.Driver
 	reporter  *reports.Reporter
 	driver    *driver.Driver
-	// router and spreader are set by Connect.
-	router   *router.Router
-	spreader *leadership.Spreader
+	// router and policy are set by Connect.
+	router *router.Router
+	policy *leadership.Policy
 	// members is set by Run.
 	members *members.Driver
 	// leaving is set by Leave.
 	leaving atomic.Bool
 	// running is set by Run.
 	running atomic.Bool
-	// fitEpoch is the latest result of Fitness. It changes at any time.
+	// fitEpoch is the epoch of this node's condition. It and older change at any time.
 	fitEpoch atomic.Int64
+	older    olderPeers
 }
 
 // NewService returns a member's placement service, which has not started yet. It is for Latchkey's own server:
 // its argument and result are internal types that may change in any release.
 func NewService(c control.Config) control.Service {
-	s := &service{c: c, disk: leadership.NewDisk(c.Election), links: leadership.NewDisk(c.Election), spaceChanged: make(chan struct{}, 1)}
+	s := &service{c: c, disk: leadership.NewDetector(c.Election), links: leadership.NewDetector(c.Election), changed: make(chan struct{}, 1)}
 	s.succession = leadership.NewSuccession(c.Self, c.Roster, c.Heartbeat, c.Election,
 		func(ctx context.Context, node, missing uint64) (bool, error) {
 			return remote.Missed(ctx, s.node.Network, node, missing)
@@ -75,7 +76,7 @@ func (s *service) StartDrivers() (control.Resharder, *reports.Reporter, control.
 
 // Connect gives the service and the replicas the node's router.
 func (s *service) Connect(r *router.Router) {
-	s.router, s.spreader = r, s.newSpreader()
+	s.router, s.policy = r, s.newPolicy()
 	s.replicas.Connect(r)
 }
 
@@ -104,7 +105,7 @@ func (s *service) StopDrivers() {
 // Close stops leader balancing and fast failover.
 func (s *service) Close() {
 	s.succession.Close()
-	if s.spreader != nil {
-		s.spreader.Close()
+	if s.policy != nil {
+		s.policy.Close()
 	}
 }

@@ -7,20 +7,53 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Condition describes a node's disk space and links. The zero value shows no trouble.
+// Condition is a node's health record. The zero value shows no impairment.
 type Condition struct {
 	Space diskspace.Level
-	// LinkLatency is the round trip to a majority of the members, or 0 if it is unknown.
-	LinkLatency time.Duration
-	// SlowLinks says that LinkLatency is much higher than that of the other members.
-	SlowLinks bool
+	// Disk is the fsync latency, and Links the round trip to a majority of the members.
+	Disk, Links Latency
+	// ComparesDisks asks the other nodes to measure their disks even if they are idle.
+	ComparesDisks bool
+	// Epoch identifies one uninterrupted period in which the node is fit to lead. It is 0 while the node is unfit.
+	Epoch int64
 }
 
+// Latency is a node's measurement of its disk or links.
+type Latency struct {
+	// Recent is 0 if the node has no recent sample.
+	Recent time.Duration
+	// Slow says that the latency is much higher than that of the other members.
+	Slow bool
+}
+
+// Slow reports whether the node's disk or links are slow.
+func (c Condition) Slow() bool { return c.Disk.Slow || c.Links.Slow }
+
 // Impaired reports whether the node should lead only as a last resort.
-func (c Condition) Impaired() bool { return c.Space != diskspace.Enough || c.SlowLinks }
+func (c Condition) Impaired() bool { return c.Space != diskspace.Enough || c.Slow() }
+
+func (c Condition) addTo(r *Report) {
+	r.Complete = true
+	r.Space, r.Epoch = uint32(c.Space), c.Epoch
+	r.DiskLatency, r.SlowDisk, r.ComparesDisks = int64(c.Disk.Recent), c.Disk.Slow, c.ComparesDisks
+	r.LinkLatency, r.SlowLinks = int64(c.Links.Recent), c.Links.Slow
+}
 
 func conditionOf(r *Report) Condition {
-	return Condition{Space: min(diskspace.Level(r.GetSpace()), diskspace.Full), LinkLatency: time.Duration(r.GetLinkLatency()), SlowLinks: r.GetSlowLinks()}
+	return Condition{
+		Space:         min(diskspace.Level(r.GetSpace()), diskspace.Full),
+		Disk:          Latency{time.Duration(r.GetDiskLatency()), r.GetSlowDisk()},
+		Links:         Latency{time.Duration(r.GetLinkLatency()), r.GetSlowLinks()},
+		ComparesDisks: r.GetComparesDisks(),
+		Epoch:         r.GetEpoch(),
+	}
+}
+
+// Complete reports whether a node's latest report had its whole condition. Releases 1.0 and 1.1 omit Disk and Epoch.
+func (b *Board) Complete(node uint64) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.nodes[node].complete
 }
 
 // Condition returns a node's condition, or the zero value if it has not reported recently.

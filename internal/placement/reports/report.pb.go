@@ -34,7 +34,17 @@ type Report struct {
 	// The round trip to a majority of the members in nanoseconds, or 0 if it is unknown.
 	LinkLatency int64 `protobuf:"varint,5,opt,name=link_latency,json=linkLatency,proto3" json:"link_latency,omitempty"`
 	// Whether that is much higher than the other members'.
-	SlowLinks     bool `protobuf:"varint,6,opt,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`
+	SlowLinks bool `protobuf:"varint,6,opt,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`
+	// Whether the sender knows the fields below. Releases 1.0 and 1.1 do not.
+	Complete bool `protobuf:"varint,7,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The fsync latency in nanoseconds, or 0 if it is unknown.
+	DiskLatency int64 `protobuf:"varint,8,opt,name=disk_latency,json=diskLatency,proto3" json:"disk_latency,omitempty"`
+	// Whether that is much higher than the other members'.
+	SlowDisk bool `protobuf:"varint,9,opt,name=slow_disk,json=slowDisk,proto3" json:"slow_disk,omitempty"`
+	// Whether the node needs the other members' fsync latencies.
+	ComparesDisks bool `protobuf:"varint,10,opt,name=compares_disks,json=comparesDisks,proto3" json:"compares_disks,omitempty"`
+	// Identifies one uninterrupted period in which the node is fit to lead; 0 if it is unfit.
+	Epoch         int64 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +119,41 @@ func (x *Report) GetSlowLinks() bool {
 		return x.SlowLinks
 	}
 	return false
+}
+
+func (x *Report) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *Report) GetDiskLatency() int64 {
+	if x != nil {
+		return x.DiskLatency
+	}
+	return 0
+}
+
+func (x *Report) GetSlowDisk() bool {
+	if x != nil {
+		return x.SlowDisk
+	}
+	return false
+}
+
+func (x *Report) GetComparesDisks() bool {
+	if x != nil {
+		return x.ComparesDisks
+	}
+	return false
+}
+
+func (x *Report) GetEpoch() int64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
 }
 
 // ShardReport describes a shard as its leader sees it.
@@ -402,7 +447,7 @@ var File_placement_reports_report_proto protoreflect.FileDescriptor
 
 const file_placement_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"\xca\x01\n" +
+	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"\xe3\x02\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
@@ -410,7 +455,13 @@ const file_placement_reports_report_proto_rawDesc = "" +
 	"\x05space\x18\x04 \x01(\rR\x05space\x12!\n" +
 	"\flink_latency\x18\x05 \x01(\x03R\vlinkLatency\x12\x1d\n" +
 	"\n" +
-	"slow_links\x18\x06 \x01(\bR\tslowLinks\"\xda\x03\n" +
+	"slow_links\x18\x06 \x01(\bR\tslowLinks\x12\x1a\n" +
+	"\bcomplete\x18\a \x01(\bR\bcomplete\x12!\n" +
+	"\fdisk_latency\x18\b \x01(\x03R\vdiskLatency\x12\x1b\n" +
+	"\tslow_disk\x18\t \x01(\bR\bslowDisk\x12%\n" +
+	"\x0ecompares_disks\x18\n" +
+	" \x01(\bR\rcomparesDisks\x12\x14\n" +
+	"\x05epoch\x18\v \x01(\x03R\x05epoch\"\xda\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +

@@ -125,8 +125,7 @@ func (r *Reporter) collect(state *system.State) *Report {
 	}
 	report := &Report{Node: r.c.Self, Cores: uint32(runtime.GOMAXPROCS(0))} //nolint:gosec // small and positive
 	if r.c.Condition != nil {
-		c := r.c.Condition()
-		report.Space, report.LinkLatency, report.SlowLinks = uint32(c.Space), int64(c.LinkLatency), c.SlowLinks
+		r.c.Condition().addTo(report)
 	}
 	room := maxAdviceBytes
 	for _, id := range slices.Sorted(maps.Keys(led)) {

@@ -57,6 +57,8 @@ type options struct {
 	factor int
 	// preferred is the initial leader preference.
 	preferred string
+	// olderReports is a node whose health is exchanged as in release 1.1, in both directions; 0 for none.
+	olderReports uint64
 	// autopilot is the membership policy of every node.
 	autopilot member.Autopilot
 }

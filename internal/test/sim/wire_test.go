@@ -147,6 +147,9 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 		return nil, err
 	}
 	c.to = node
+	if older := m.p.node.c.options.olderReports; c.name == "Report" && (older == node || older == m.p.node.id) {
+		request = olderReport(request)
+	}
 	arrived, err := m.p.carry(ctx, c, func(ctx context.Context, to *process) error {
 		answer = (*to.handler.Load())(ctx, m.p.node.id, request)
 		for _, message := range [][]byte{request, answer} {

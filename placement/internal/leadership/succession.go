@@ -307,13 +307,17 @@ func (s *Succession) campaign(r Candidate, gone uint64, known raft.Leader) {
 // turns is how long this node waits before it stands for election in a shard whose leader
 // was on the node that is gone, and before it stands once more; none for one that does not vote.
 func (s *Succession) turns(shardID, gone uint64) []time.Duration {
-	left := slices.DeleteFunc(slices.Clone(s.members.VotersOf(shardID)), func(n uint64) bool { return n == gone })
-	at := slices.Index(left, s.self)
-	if at < 0 {
+	// The view has no health or load: nodes that disagreed about those would campaign together and split the vote.
+	view := shardView{id: shardID}
+	for _, node := range s.members.VotersOf(shardID) {
+		if node != gone {
+			view.others = append(view.others, voter{node: node})
+		}
+	}
+	place, n := slices.Index(successors(view, departure), s.self), len(view.others)
+	if place < 0 {
 		return nil
 	}
-	n := uint64(len(left))
-	place := (uint64(at) + n - shardID%n) % n
 	if s.slow.Load() {
 		place += n
 	}

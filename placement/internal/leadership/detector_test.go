@@ -5,19 +5,19 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
 )
 
 const fastSync, slowSync = time.Millisecond, 700 * time.Millisecond
 
 // observe feeds node 1's disk its own latency and those of nodes 2 and 3, until its state changes. It returns how long
 // that took, or 0 if nothing changed within the limit.
-func observe(d *Disk, limit, own, second, third time.Duration, lagging bool) time.Duration {
-	was := d.Report(false).Slow
+func observe(d *Detector, limit, own, second, third time.Duration, lagging bool) time.Duration {
+	peers := map[uint64]reports.Latency{2: {Recent: second}, 3: {Recent: third}}
 	for began := time.Now(); time.Since(began) < limit; {
-		time.Sleep(max(own, testElection/DiskRounds))
-		d.Heard(2, DiskReport{Latency: second})
-		d.Heard(3, DiskReport{Latency: third})
-		if d.Observe(own, [][]uint64{{1, 2, 3}}, lagging); d.Report(false).Slow != was {
+		time.Sleep(max(own, testElection/rounds))
+		if d.Observe(Sample{Latency: own, Peers: peers, Groups: [][]uint64{{1, 2, 3}}, Lagging: lagging}) {
 			return time.Since(began)
 		}
 	}
@@ -37,7 +37,7 @@ func TestDiskVerdict(t *testing.T) {
 		"one long pause":         {time.Minute, fastSync, fastSync, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			if after := observe(NewDisk(testElection), 3*time.Second, c.own, c.second, c.third, false); (after != 0) != c.slow {
+			if after := observe(NewDetector(testElection), 3*time.Second, c.own, c.second, c.third, false); (after != 0) != c.slow {
 				t.Errorf("%s: slow after %v", name, after)
 			}
 		})
@@ -46,7 +46,7 @@ func TestDiskVerdict(t *testing.T) {
 
 func TestDiskHysteresis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := NewDisk(testElection)
+		d := NewDetector(testElection)
 		relapse := func(want time.Duration) {
 			observe(d, time.Hour, slowSync, fastSync, fastSync, false)
 			if hold := observe(d, time.Hour, fastSync, fastSync, fastSync, false); hold != want {
@@ -56,7 +56,7 @@ func TestDiskHysteresis(t *testing.T) {
 		for _, elections := range []int{10, 20, 40, 80, 160, 320, 320} {
 			relapse(time.Duration(elections) * testElection)
 		}
-		time.Sleep(time.Hour)
+		observe(d, time.Hour, fastSync, fastSync, fastSync, false)
 		relapse(10 * testElection)
 
 		observe(d, time.Hour, slowSync, fastSync, fastSync, false)
@@ -84,28 +84,4 @@ func TestSlowNodeCampaignsLast(t *testing.T) {
 			t.Errorf("shard %d: the slow node campaigns at %v and the fast one at %v", id, late, early)
 		}
 	}
-}
-
-// matches is a leader whose followers have acknowledged these indexes.
-type matches map[uint64]uint64
-
-func (matches) Applied() uint64 { return 1000 }
-
-func (m matches) Follows(replicaID uint64) (match uint64, ok bool) { return m[replicaID], false }
-
-func TestEvacuation(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e, fast := Evacuation{Members: threeNodes{10, 20, 30}, Election: testElection}, []uint64{20, 30}
-		if e.Successor(0, matches{2: 1000, 3: 1}, fast) != 0 {
-			t.Error("gave up the leadership although the fast quorum has not caught up")
-		}
-		got := make([]uint64, 8)
-		for i := range got {
-			got[i] = e.Successor(0, matches{2: 1000, 3: 1000}, fast)
-			time.Sleep(testElection)
-		}
-		if want := []uint64{20, 30, 0, 20, 0, 0, 0, 30}; !slices.Equal(got, want) {
-			t.Errorf("successors %v, want %v", got, want)
-		}
-	})
 }
