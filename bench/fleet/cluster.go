@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
+	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -33,6 +34,7 @@ type cluster struct {
 	config   clientv3.Config
 	users    int
 	password string
+	counts   counts
 }
 
 func newCluster(ctx context.Context, o *options, dir string) (_ *cluster, err error) {
@@ -54,8 +56,13 @@ func newCluster(ctx context.Context, o *options, dir string) (_ *cluster, err er
 		return nil, err
 	}
 	c.config = clientv3.Config{Endpoints: c.Endpoints(), TLS: layout.TLS, Logger: etcdlog.New(slog.New(slog.DiscardHandler))}
+	c.config.DialOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.counts.countLogin)}
+	if o.tls {
+		c.config.TLS = layout.TLS.Clone()
+		c.config.TLS.VerifyConnection = c.counts.countHandshake
+	}
 	if o.staticWindows {
-		c.config.DialOptions = []grpc.DialOption{grpc.WithStaticStreamWindowSize(1 << 20), grpc.WithStaticConnWindowSize(1 << 20)}
+		c.config.DialOptions = append(c.config.DialOptions, grpc.WithStaticStreamWindowSize(1<<20), grpc.WithStaticConnWindowSize(1<<20))
 	}
 	return c, nil
 }
@@ -78,8 +85,8 @@ func (c *cluster) start(ctx context.Context) error {
 	const role = "service"
 	err = errors.Join(errOf(admin.RoleAdd(ctx, "root")), add("root", "root"), errOf(admin.RoleAdd(ctx, role)),
 		errOf(admin.RoleGrantPermission(ctx, role, prefix, clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite))))
-	for i := 0; i < c.users && err == nil; i++ {
-		err = add(c.userOf(i), role)
+	if err == nil {
+		err = inParallel(c.users, func(i int) error { return add(c.userOf(i), role) })
 	}
 	if err != nil {
 		return fmt.Errorf("add users: %w", err)
@@ -96,6 +103,18 @@ func (c *cluster) dial(ctx context.Context, service int) (*clientv3.Client, erro
 		config.Username, config.Password = c.userOf(service), c.password
 	}
 	return clientv3.New(config)
+}
+
+// dialConfig returns a service's configuration for client.Dial. That takes no interceptor, so the callback counts the logins.
+func (c *cluster) dialConfig(service int) client.Config {
+	config := client.Config{Endpoints: c.config.Endpoints, TLS: c.config.TLS}
+	if c.users > 0 {
+		config.Credentials = func(context.Context) (string, string, error) {
+			c.counts.logins.Add(1)
+			return c.userOf(service), c.password, nil
+		}
+	}
+	return config
 }
 
 // leader returns the index of a node that leads a data shard, or of etcd's leader.

@@ -58,11 +58,14 @@ func surge(ctx context.Context, f *fleet) error {
 	return nil
 }
 
-// rollingRestart stops each node as soon as the previous one is healthy.
+// rollingRestart stops each node when the previous one has been healthy for the gap.
 func rollingRestart(ctx context.Context, f *fleet) error {
-	ctx, cancel := context.WithTimeout(ctx, nodes*nodeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, nodes*(nodeTimeout+f.gap))
 	defer cancel()
-	for _, n := range f.cluster.Nodes {
+	for i, n := range f.cluster.Nodes {
+		if i > 0 && !timing.Sleep(ctx, f.gap) {
+			return ctx.Err()
+		}
 		if _, err := n.Terminate(); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// starters is how many services start at a time.
+	// starters is how many services start, or users are added, at a time.
 	starters = 16
 	// driveInterval is the time between two groups of new cycles.
 	driveInterval = 5 * time.Millisecond
@@ -26,6 +26,8 @@ type fleet struct {
 	members []service
 	running sync.WaitGroup
 	surging atomic.Bool
+	// collapsed is set once a disturbance has cost giveUp holds.
+	collapsed atomic.Bool
 
 	cycles, failed, lost atomic.Int64
 }
@@ -44,26 +46,31 @@ func lockName(service int, name any) string {
 func (f *fleet) start(ctx context.Context) (string, error) {
 	f.members = make([]service, f.services)
 	began := time.Now()
-	var starting sync.WaitGroup
+	err := inParallel(f.services, func(i int) error { return f.startService(ctx, i) })
+	return fmt.Sprintf("lost=%d library=%s services=%d users=%d tls=%v took=%v",
+		f.lost.Swap(0), f.library, f.services, f.users, f.tls, time.Since(began).Round(time.Second)), err
+}
+
+// inParallel calls do for each number below n, and returns one of its errors.
+func inParallel(n int, do func(int) error) error {
+	var workers sync.WaitGroup
 	var errs [starters]error
 	for w := range starters {
-		starting.Go(func() {
-			for i := w; i < f.services && errs[w] == nil; i += starters {
-				errs[w] = f.startService(ctx, i)
+		workers.Go(func() {
+			for i := w; i < n && errs[w] == nil; i += starters {
+				errs[w] = do(i)
 			}
 		})
 	}
-	starting.Wait()
-	return fmt.Sprintf("lost=%d library=%s services=%d users=%d tls=%v took=%v",
-		f.lost.Swap(0), f.library, f.services, f.users, f.tls, time.Since(began).Round(time.Second)), cmp.Or(errs[:]...)
+	workers.Wait()
+	return cmp.Or(errs[:]...)
 }
 
 func (f *fleet) startService(ctx context.Context, i int) error {
-	etcd, err := f.cluster.dial(ctx, i)
+	etcd, open, err := libraries[f.library](ctx, f.cluster, i)
 	if err != nil {
 		return err
 	}
-	open := libraries[f.library](etcd)
 	hold := func() error {
 		s, err := open(ctx, f.ttl, lockName(i, "hold"))
 		if err == nil {

@@ -18,7 +18,11 @@ func TestSmallFleet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for library, flags := range map[string]string{"client": "-users 2 -tls -disturb pause-one,surge", "mutex": "-static-windows -disturb kill-leader,restart"} {
+	for library, flags := range map[string]string{
+		"client": "-users 2 -tls -disturb pause-one,surge",
+		"dial":   "-users 2 -tls -gap 10ms -disturb none,restart",
+		"mutex":  "-static-windows -disturb kill-leader,restart",
+	} {
 		t.Run(library, func(t *testing.T) {
 			t.Parallel()
 			args := strings.Fields("-services 4 -rate 20 -ttl 5m -idle 10ms -warmup 0 -during 10ms -after 1s " + flags)

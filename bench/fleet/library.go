@@ -17,15 +17,41 @@ type session struct {
 	// lost is closed when the long hold ends.
 	lost  <-chan struct{}
 	close func()
+	// left returns the time until the lease can expire. It is nil for Mutex.
+	left func() time.Duration
 }
 
 // An opener opens a session and acquires the lock named hold.
 type opener func(ctx context.Context, ttl time.Duration, hold string) (*session, error)
 
-var libraries = map[string]func(*clientv3.Client) opener{"client": goClient, "mutex": mutex}
+// A library connects a service. The caller closes the etcd client.
+type library func(ctx context.Context, c *cluster, service int) (*clientv3.Client, opener, error)
 
-func goClient(etcd *clientv3.Client) opener {
-	locks := client.New(etcd)
+var libraries = map[string]library{
+	"dial":   withDial,
+	"client": withClientv3(func(etcd *clientv3.Client) opener { return goClient(client.New(etcd)) }),
+	"mutex":  withClientv3(mutex),
+}
+
+func withDial(_ context.Context, c *cluster, service int) (*clientv3.Client, opener, error) {
+	locks, err := client.Dial(c.dialConfig(service))
+	if err != nil {
+		return nil, nil, err
+	}
+	return locks.Etcd(), goClient(locks), nil
+}
+
+func withClientv3(wrap func(*clientv3.Client) opener) library {
+	return func(ctx context.Context, c *cluster, service int) (*clientv3.Client, opener, error) {
+		etcd, err := c.dial(ctx, service)
+		if err != nil {
+			return nil, nil, err
+		}
+		return etcd, wrap(etcd), nil
+	}
+}
+
+func goClient(locks *client.Client) opener {
 	return func(ctx context.Context, ttl time.Duration, hold string) (*session, error) {
 		s, err := locks.Open(ctx, ttl)
 		if err != nil {
@@ -37,7 +63,7 @@ func goClient(etcd *clientv3.Client) opener {
 			closeSession()
 			return nil, err
 		}
-		return &session{lost: held.Context().Done(), close: closeSession, cycle: func(ctx context.Context, name string) error {
+		return &session{lost: held.Context().Done(), left: s.Left, close: closeSession, cycle: func(ctx context.Context, name string) error {
 			g, err := s.Acquire(ctx, name)
 			if err != nil {
 				return err

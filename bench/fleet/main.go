@@ -7,10 +7,14 @@
 // The arguments are the server's command; the default is a build of this module. The disturbances follow each other
 // on one fleet, and each prints a line:
 //
-//	lost       long holds that ended, from the start of the disturbance to the end of -after
-//	failed     lock cycles that returned an error
-//	recovery   time from the end of the disturbance to the first five seconds in a row with 80% of the rate
-//	cycles/s   the rate in each second after the disturbance
+//	lost         long holds that ended, from the start of the disturbance to the end of -after
+//	failed       lock cycles that returned an error
+//	took         duration of the disturbance
+//	least-lease  the least time that any lease had left; unknown for Mutex
+//	handshakes   TLS handshakes per service
+//	logins       logins per service; with -library dial, the two requests of a repeated login count as one
+//	recovery     time from the end of the disturbance to the first five seconds in a row with 80% of the rate
+//	cycles/s     the rate in each second after the disturbance
 //
 // The line "idle" has the cores that all servers and the fleet use before the first cycle.
 package main
@@ -30,11 +34,12 @@ import (
 )
 
 type options struct {
-	library                          string
-	services, rate, users            int
-	ttl, idle, warmup, during, after time.Duration
-	tls, staticWindows               bool
-	disturbances, server             []string
+	library                               string
+	services, rate, users                 int
+	ttl, idle, warmup, during, gap, after time.Duration
+	giveUp                                int64
+	tls, staticWindows                    bool
+	disturbances, server                  []string
 }
 
 func main() { rig.Main("fleet", run) }
@@ -43,7 +48,7 @@ func parse(args []string, out io.Writer) (*options, error) {
 	o := new(options)
 	f := flag.NewFlagSet("fleet", flag.ContinueOnError)
 	f.SetOutput(out)
-	f.StringVar(&o.library, "library", "client", "client for the Go client, or mutex for concurrency.Mutex")
+	f.StringVar(&o.library, "library", "client", "dial for client.Dial, client for client.New, or mutex for concurrency.Mutex")
 	f.IntVar(&o.services, "services", 4000, "`number` of services")
 	f.IntVar(&o.rate, "rate", 400, "lock cycles per second of the whole fleet")
 	f.IntVar(&o.users, "users", 0, "enable auth, and spread the services over this `number` of users other than root")
@@ -54,6 +59,8 @@ func parse(args []string, out io.Writer) (*options, error) {
 	f.DurationVar(&o.warmup, "warmup", 3*time.Second, "pause before the idle measurement, and before the first disturbance")
 	f.DurationVar(&o.during, "during", 3*time.Second, "how long a pause or surge lasts, and a killed node stays down")
 	f.DurationVar(&o.after, "after", 30*time.Second, "how long to observe after each disturbance; a loss can take a TTL to show")
+	f.DurationVar(&o.gap, "gap", 0, "pause between two nodes of a rolling restart")
+	f.Int64Var(&o.giveUp, "give-up", 0, "end the run once a disturbance has cost this `number` of holds; 0 never does")
 	list := f.String("disturb", "pause-one,pause-all,surge,kill-leader,restart", "comma-separated `disturbances`; also pause-leader and none")
 	if err := f.Parse(args); err != nil {
 		return nil, err
@@ -65,7 +72,10 @@ func parse(args []string, out io.Writer) (*options, error) {
 		}
 	}
 	if libraries[o.library] == nil {
-		return nil, fmt.Errorf("unknown library %q; use client or mutex", o.library)
+		return nil, fmt.Errorf("unknown library %q; use dial, client or mutex", o.library)
+	}
+	if o.staticWindows && o.library == "dial" {
+		return nil, errors.New("-static-windows needs -library client or mutex")
 	}
 	if o.services < 1 || o.rate < 1 || o.after < time.Second {
 		return nil, errors.New("-services and -rate must be positive, and -after at least 1s")
@@ -91,7 +101,9 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
-		f.running.Wait() // first, or all clients would try to reconnect
+		if !f.collapsed.Load() { // a collapsed fleet takes minutes to close, so it ends with the process
+			f.running.Wait() // first, or all clients would try to reconnect
+		}
 		err = errors.Join(err, c.Close())
 	}()
 	if err := c.start(ctx); err != nil {
@@ -116,6 +128,9 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	for _, name := range o.disturbances {
 		if err := report(name, func(ctx context.Context) (string, error) { return f.measure(ctx, disturbances[name]) }); err != nil {
 			return err
+		}
+		if f.collapsed.Load() {
+			return fmt.Errorf("%s: gave up after %d lost holds; the counts are lower bounds", name, o.giveUp)
 		}
 	}
 	return nil

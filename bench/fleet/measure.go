@@ -32,9 +32,19 @@ type sample struct {
 }
 
 func (f *fleet) measure(ctx context.Context, disturb disturbance) (string, error) {
-	if err := disturb(ctx, f); err != nil {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	f.cluster.counts.reset()
+	leastLease := make(chan string, 1)
+	f.running.Go(func() {
+		leastLease <- f.watchLeases(ctx)
+		stop()
+	})
+	start := time.Now()
+	if err := disturb(ctx, f); err != nil && !f.collapsed.Load() {
 		return "", err
 	}
+	took := time.Since(start).Round(time.Second)
 	var samples []sample
 	var rates []float64
 	for ended := time.Now(); time.Since(ended) < f.after && ctx.Err() == nil; {
@@ -43,7 +53,24 @@ func (f *fleet) measure(ctx context.Context, disturb disturbance) (string, error
 		rate := float64(f.cycles.Load()-before) / time.Since(began).Seconds()
 		samples, rates = append(samples, sample{time.Since(ended), rate}), append(rates, rate)
 	}
-	return fmt.Sprintf("lost=%d failed=%d recovery=%s cycles/s=%.0f", f.lost.Swap(0), f.failed.Swap(0), recovery(samples, f.rate), rates), nil
+	stop()
+	return fmt.Sprintf("lost=%d failed=%d took=%v least-lease=%s %s recovery=%s cycles/s=%.0f",
+		f.lost.Swap(0), f.failed.Swap(0), took, <-leastLease, f.cluster.counts.per(f.services), recovery(samples, f.rate), rates), nil
+}
+
+// watchLeases samples the leases until ctx ends or the fleet has collapsed, and returns the least time that one had left.
+func (f *fleet) watchLeases(ctx context.Context) string {
+	least, text := f.ttl, "unknown"
+	for !f.collapsed.Load() && timing.Sleep(ctx, time.Second/2) {
+		for i := range f.members {
+			if s := f.members[i].session.Load(); s.left != nil && s.left() < least {
+				least = s.left()
+				text = least.Round(time.Second).String()
+			}
+		}
+		f.collapsed.Store(f.giveUp > 0 && f.lost.Load() >= f.giveUp)
+	}
+	return text
 }
 
 // steadySamples in a row at the full rate are a recovery. Later dips are mostly garbage collections of the fleet's process.
