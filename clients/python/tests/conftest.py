@@ -15,7 +15,7 @@ import httpx
 import pytest
 
 import latchkey
-from latchkey import _session
+from latchkey import _session, _transport
 from latchkey._flag import Flag
 from latchkey._responses import ACQUIRE
 
@@ -186,6 +186,12 @@ class Endpoint(http.server.ThreadingHTTPServer):
 
         super().__init__(("127.0.0.1", 0), Handler)
         self.address = f"127.0.0.1:{self.server_port}"
+
+
+@pytest.fixture(autouse=True)
+def ordered_endpoints(monkeypatch):
+    """Makes clients use their endpoints in the given order, so that a test can put a faulty one first."""
+    monkeypatch.setattr(_transport, "spread", list)
 
 
 @pytest.fixture(scope="session")

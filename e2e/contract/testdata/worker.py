@@ -14,6 +14,9 @@ import time
 from pathlib import Path
 
 import latchkey
+from latchkey import _transport
+
+_transport.spread = list  # the test chooses the order of the endpoints
 
 mode, endpoints, name, ttl, identity = sys.argv[1:6]
 options = dict(option.split("=", 1) for option in sys.argv[6:])

@@ -5,6 +5,9 @@ import sys
 import time
 
 import latchkey
+from latchkey import _transport
+
+_transport.spread = list  # the test chooses the order of the endpoints
 
 client = latchkey.Client(sys.argv[1:])
 grant = None

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import math
+import random
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -45,6 +46,11 @@ class Reply(NamedTuple):
     sent: float
 
 
+def spread(endpoints: Sequence[Endpoint]) -> list[Endpoint]:
+    """Shuffle the endpoints, so that the clients of a fleet neither start nor fail over at the same node."""
+    return random.SystemRandom().sample(endpoints, len(endpoints))  # applications seed the global generator
+
+
 class Transport:
     """Sends idempotent requests to the endpoints of one cluster."""
 
@@ -58,7 +64,8 @@ class Transport:
         # They are called when an endpoint or a connection has turned out to be unresponsive.
         self.on_failover: set[Callable[[], None]] = set()
         self.visits = asyncio.Semaphore(MAX_CALLS // 2)  # for the waiters that borrow a connection
-        self._pools = [Connections(engine, one, settings.tls, self.timeout) for one in settings.endpoints]
+        endpoints = spread(settings.endpoints)
+        self._pools = [Connections(engine, one, settings.tls, self.timeout) for one in endpoints]
         self.endpoints = len(self._pools)
         self.calls = Calls(engine, self.endpoints, self._fail_over)
         self.pacing = self.calls.pacing

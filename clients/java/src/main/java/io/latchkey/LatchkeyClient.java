@@ -3,6 +3,7 @@ package io.latchkey;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -219,6 +220,7 @@ public final class LatchkeyClient implements AutoCloseable {
         private LatchkeyListener listener;
         private long timeout = 10 * Clock.SECOND;
         private long refresh = Transport.REFRESH;
+        private boolean ordered;
 
         private Builder(String endpoints) {
             this.endpoints = endpoints;
@@ -269,6 +271,12 @@ public final class LatchkeyClient implements AutoCloseable {
             return this;
         }
 
+        /** Lets tests choose the order in which the client uses its endpoints. */
+        Builder ordered() {
+            ordered = true;
+            return this;
+        }
+
         /**
          * Returns the client. It connects on its first call.
          *
@@ -276,7 +284,12 @@ public final class LatchkeyClient implements AutoCloseable {
          */
         public LatchkeyClient build() {
             Login login = credentials == null ? null : new Login(credentials, rotates, timeout);
-            List<Endpoint> parsed = Arrays.stream(endpoints.split(",", -1))
+            List<String> texts = Arrays.asList(endpoints.split(",", -1));
+            if (!ordered) {
+                // The clients of a fleet should neither start nor fail over at the same node.
+                Collections.shuffle(texts);
+            }
+            List<Endpoint> parsed = texts.stream()
                     .map(text -> new Endpoint(Endpoint.parse(text, tls != null), tls, login)).toList();
             return new LatchkeyClient(new Transport(parsed, listener, timeout, refresh));
         }

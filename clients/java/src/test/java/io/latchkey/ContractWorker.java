@@ -42,7 +42,7 @@ public final class ContractWorker {
 
     private ContractWorker(String[] args) {
         Arrays.stream(args).skip(5).map(arg -> arg.split("=", 2)).forEach(pair -> options.put(pair[0], pair[1]));
-        builder = LatchkeyClient.builder(args[1]);
+        builder = LatchkeyClient.builder(args[1]).ordered();
         if (options.containsKey("credentials")) {
             builder.credentials(() -> {
                 String[] pair = Files.readString(Path.of(options.get("credentials"))).split(":", 2);

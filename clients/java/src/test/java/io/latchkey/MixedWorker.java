@@ -22,7 +22,7 @@ public final class MixedWorker {
 
     /** Takes the endpoints as its argument, and runs until the input ends. */
     public static void main(String[] args) throws IOException, InterruptedException {
-        try (LatchkeyClient client = LatchkeyClient.create(args[0])) {
+        try (LatchkeyClient client = LatchkeyClient.builder(args[0]).ordered().build()) {
             MixedWorker worker = new MixedWorker(client);
             BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
             System.out.println(JSON.createObjectNode());

@@ -26,7 +26,7 @@ class NamesTest extends WithServer {
         hosts("127.0.0.1 first.test", "127.0.0.1 second.test");
         Link link = new Link(server.port);
         String endpoints = link.address.replace("127.0.0.1", "first.test") + ",second.test:" + server.port;
-        try (LatchkeyClient named = LatchkeyClient.create(endpoints)) {
+        try (LatchkeyClient named = LatchkeyClient.builder(endpoints).ordered().build()) {
             Grant grant;
             try (link) {
                 grant = named.lock(name, SHORT_TTL);
