@@ -47,7 +47,8 @@ func (d *detour) Probe(ctx context.Context, call *latchkeyv1.Call) bool {
 			return err == nil
 		}
 	}
-	if !d.dial(ctx) { // the trouble may be the stream's alone
+	mayDial := d.mustDial || d.conns.dials.Take()
+	if !mayDial || !d.dial(ctx) { // the trouble may be the stream's alone
 		return probe(ctx, d.conns.current.Load(), call) == nil
 	}
 	if d.from.Proxied {

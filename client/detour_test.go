@@ -65,3 +65,23 @@ func TestProbeGetsPastAProxysFrozenNode(t *testing.T) {
 		}
 	})
 }
+
+func TestProbeWithoutASecondConnectionObeysTheDialSchedule(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	server := grpc.NewServer()
+	pb.RegisterClusterServer(server, new(probedNode))
+	go func() { _ = server.Serve(l) }()
+	t.Cleanup(server.Stop)
+	cs := connectionsOf(dial(t, clientv3.Config{}, &testNode{addr: l.Addr().String()}).Client)
+	for _, due := range []bool{true, false} {
+		d := &detour{conns: cs, from: callstream.Path{Conn: cs.own, Addr: l.Addr().String()}}
+		d.Probe(t.Context(), nil)
+		if dialed := d.spare != nil; dialed != due {
+			t.Errorf("dialed is %t, want %t", dialed, due)
+		}
+		d.Close(false)
+		cs.dials.Heard(time.Now(), time.Hour)
+	}
+}
