@@ -35,8 +35,12 @@ type Login struct {
 	credentials func(context.Context) (user, password string, err error)
 	// token is nil before the first login, and empty if authentication is disabled. It changes with mu held.
 	token atomic.Pointer[string]
+	// rejected is the latest token that a server has rejected.
+	rejected atomic.Pointer[string]
 	// good has the callback's last result that the server accepted, or nil.
 	good atomic.Pointer[pb.AuthenticateRequest]
+	// inFlight is the latest login until it ends or is repeated, and otherwise nil.
+	inFlight atomic.Pointer[flight]
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -69,11 +73,18 @@ func (l *Login) Unary(ctx context.Context, method string, req, resp any, conn *g
 	if method == pb.Auth_Authenticate_FullMethodName {
 		return invoke(ctx, method, req, resp, conn, opts...)
 	}
+	if slices.Contains(opts, grpc.CallOption(anonymous{})) {
+		if err := invoke(ctx, method, req, resp, conn, opts...); !callstream.NeedsLogin(err) {
+			return err
+		}
+		return nil // the expected response, which clientv3 would log as a failure
+	}
 	token := l.token.Load()
 	if token != nil {
 		if err := invoke(withToken(ctx, *token), method, req, resp, conn, opts...); !callstream.NeedsLogin(err) {
 			return err
 		}
+		l.reject(token)
 	}
 	if err := l.replace(ctx, conn, token); err != nil {
 		return err
@@ -83,19 +94,36 @@ func (l *Login) Unary(ctx context.Context, method string, req, resp any, conn *g
 
 // Stream is a grpc.StreamClientInterceptor. It logs in for each stream without callstream.KeepToken, because streams report
 // a rejected token only in their messages. If the login fails or is slow, it uses the previous token, which may still be valid.
+// A stream with that option waits for a login only if the token has been rejected.
 func (l *Login) Stream(
 	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if token := l.token.Load(); token == nil {
-		if err := l.replace(ctx, conn, nil); err != nil {
+	token, kept := l.token.Load(), false
+	for _, o := range opts {
+		if keep, ok := o.(*callstream.KeepToken); ok {
+			keep.Rejected, kept = func() { l.reject(token) }, true
+		}
+	}
+	if token == nil || kept && token == l.rejected.Load() {
+		if err := l.replace(ctx, conn, token); err != nil {
 			return nil, err
 		}
-	} else if !slices.Contains(opts, grpc.CallOption(callstream.KeepToken{})) {
+	} else if !kept {
 		brief, cancel := context.WithTimeout(ctx, patience/2)
 		defer cancel()
 		_ = l.replace(brief, conn, token)
 	}
-	return open(withToken(ctx, *l.token.Load()), desc, conn, method, opts...)
+	token = l.token.Load()
+	return open(withToken(ctx, *token), desc, conn, method, opts...)
+}
+
+// reject records that a server has rejected token, unless a login has already replaced it.
+func (l *Login) reject(token *string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.token.Load() == token {
+		l.rejected.Store(token)
+	}
 }
 
 func withToken(ctx context.Context, token string) context.Context {
@@ -114,7 +142,7 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 			return nil
 		}
 		if now := time.Now(); !now.Before(l.nextAttempt) {
-			go l.attempt(l.needed, conn, old, l.unanswered > 0) // outlasts its caller, for at most timeout
+			go l.attempt(l.needed, conn, old, l.unanswered > 0) // outlasts its caller, until its timeout
 			l.nextAttempt, l.unanswered = now.Add(hedge.Jitter(patience<<min(l.unanswered, 3))), l.unanswered+1
 		}
 		next, due := l.next, time.After(time.Until(l.nextAttempt))
@@ -130,8 +158,17 @@ func (l *Login) replace(ctx context.Context, conn *grpc.ClientConn, old *string)
 }
 
 // attempt logs in and publishes the result, unless another attempt has replaced old meanwhile.
-func (l *Login) attempt(ctx context.Context, conn *grpc.ClientConn, old *string, twice bool) {
-	token, err := l.authenticate(ctx, conn, twice)
+// A repeated attempt does nothing if the previous login is merely slow, because each one costs the server a hash.
+func (l *Login) attempt(ctx context.Context, conn *grpc.ClientConn, old *string, repeated bool) {
+	if f := l.inFlight.Load(); repeated && f != nil {
+		if !f.stuck(ctx, conn) {
+			return
+		}
+		if first := l.inFlight.CompareAndSwap(f, nil); !first {
+			return
+		}
+	}
+	token, err := l.authenticate(ctx, conn, repeated)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if old == nil {
@@ -165,7 +202,7 @@ func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice b
 		brief, cancel := context.WithTimeout(ctx, standInDelay)
 		defer cancel()
 		if _, err = fresh(brief); err != nil {
-			if token, err = logIn(ctx, conn, good, twice); !Failed(err) {
+			if token, err = l.logIn(ctx, conn, good, twice); !Failed(err) {
 				go l.catchUp(context.WithoutCancel(ctx), conn, good, fresh)
 				return token, err
 			}
@@ -175,7 +212,7 @@ func (l *Login) authenticate(ctx context.Context, conn *grpc.ClientConn, twice b
 	if err != nil {
 		return "", credentialsError{fmt.Errorf("get credentials: %w", err)}
 	}
-	if token, err = logIn(ctx, conn, req, twice); err == nil {
+	if token, err = l.logIn(ctx, conn, req, twice); err == nil {
 		l.good.Store(req)
 	}
 	return token, err
@@ -191,7 +228,7 @@ func (l *Login) catchUp(
 	if err != nil || l.good.Load() != standIn || req.Name == standIn.Name && req.Password == standIn.Password {
 		return
 	}
-	token, err := logIn(ctx, conn, req, true)
+	token, err := l.logIn(ctx, conn, req, true)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err == nil && l.good.CompareAndSwap(standIn, req) {
@@ -218,8 +255,12 @@ func (l *Login) fetch(ctx context.Context) func(context.Context) (*pb.Authentica
 	}
 }
 
-func logIn(ctx context.Context, conn *grpc.ClientConn, req *pb.AuthenticateRequest, twice bool) (token string, _ error) {
+func (l *Login) logIn(ctx context.Context, conn *grpc.ClientConn, req *pb.AuthenticateRequest, twice bool) (token string, _ error) {
+	f := &flight{conn: conn, sent: time.Now(), done: make(chan struct{})}
+	l.inFlight.Store(f)
 	resp, err := send(ctx, conn, req, twice)
+	l.inFlight.CompareAndSwap(f, nil)
+	close(f.done)
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled):
 		return "", nil

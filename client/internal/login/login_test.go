@@ -33,8 +33,12 @@ type rig struct {
 	expired atomic.Bool
 	// user is that of the last successful login.
 	user atomic.Pointer[string]
-	// frozen, if set, reports whether a login gets no response.
+	// frozen, if set, reports whether a login or a probe gets no response.
 	frozen func() bool
+	// hashTime delays logins, and latency delays both logins and probes.
+	hashTime, latency time.Duration
+	logins            atomic.Int64
+	login             *Login
 }
 
 func newRig(t *testing.T) *rig {
@@ -52,6 +56,7 @@ func newRig(t *testing.T) *rig {
 		}
 		return "user", known, ctx.Err()
 	})
+	r.login = l
 	var err error
 	r.ClientConn, err = grpc.NewClient("passthrough:127.0.0.1:1", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithChainUnaryInterceptor(l.Unary, r.unary), grpc.WithChainStreamInterceptor(l.Stream, r.stream))
@@ -72,10 +77,12 @@ func (r *rig) checkToken(ctx context.Context) error {
 	return nil
 }
 
-func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+func (r *rig) unary(ctx context.Context, method string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	login, _ := req.(*pb.AuthenticateRequest)
 	granted, ok := resp.(*pb.AuthenticateResponse)
-	if !ok {
+	if ok {
+		r.logins.Add(1)
+	} else if method != pb.Cluster_MemberList_FullMethodName {
 		return r.checkToken(ctx)
 	}
 	if r.frozen != nil && r.frozen() {
@@ -84,6 +91,11 @@ func (r *rig) unary(ctx context.Context, _ string, req, resp any, _ *grpc.Client
 		<-ctx.Done()
 		return ctx.Err()
 	}
+	time.Sleep(r.latency)
+	if !ok {
+		return rpctypes.ErrGRPCUserEmpty
+	}
+	time.Sleep(r.hashTime)
 	if granted.Token = *r.password.Load(); login.GetPassword() != granted.Token {
 		return rpctypes.ErrGRPCAuthFailed
 	}
@@ -186,10 +198,36 @@ func TestLoginAvoidsFrozenEndpoint(t *testing.T) {
 	})
 }
 
+func TestSlowLoginIsSentOnce(t *testing.T) {
+	for _, latency := range []time.Duration{0, time.Second, 4 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			r.latency, r.hashTime = latency, 4*time.Second-latency
+			wantError(t, r.call(), nil)
+			if n := r.logins.Load(); n != 1 {
+				t.Errorf("with a latency of %v, the login was sent %d times", latency, n)
+			}
+		})
+	}
+}
+
+func TestLoginLeavesADeadConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dead, spare := newRig(t), newRig(t)
+		dead.frozen = func() bool { return true }
+		brief, cancel := context.WithTimeout(t.Context(), patience/2)
+		defer cancel()
+		wantError(t, dead.Invoke(brief, "/call", nil, nil), context.DeadlineExceeded)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		defer cancel()
+		wantError(t, dead.login.replace(ctx, spare.ClientConn, nil), nil)
+	})
+}
+
 func TestLoginCancelsTheOtherAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.frozen = func() bool { return r.callbacks.Load() < 3 }
+		r.frozen = func() bool { return r.callbacks.Load() < 2 }
 		wantError(t, r.call(), nil)
 		if synctest.Wait(); r.pending.Load() > 0 {
 			t.Errorf("%d logins are still pending", r.pending.Load())
@@ -201,12 +239,37 @@ func TestLockStreamKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		for range 3 {
-			_, err := r.NewStream(t.Context(), new(grpc.StreamDesc), "/stream", callstream.KeepToken{})
+			_, err := r.NewStream(t.Context(), new(grpc.StreamDesc), "/stream", new(callstream.KeepToken))
 			wantError(t, err, nil)
 		}
 		if n := r.callbacks.Load(); n != 1 {
 			t.Errorf("%d logins", n)
 		}
+	})
+}
+
+func TestLockStreamNeverOpensWithARejectedToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		wantError(t, r.call(), nil)
+		r.set("new", "old")
+		wantError(t, r.call(), hedge.ErrRetry)
+		r.set("new", "new")
+		r.hashTime = 4 * time.Second
+		open := func() *callstream.KeepToken {
+			keep := new(callstream.KeepToken)
+			_, err := r.NewStream(t.Context(), new(grpc.StreamDesc), "/stream", keep)
+			wantError(t, err, nil)
+			return keep
+		}
+		first := open()
+		r.set("newer", "newer")
+		first.Rejected()
+		second := open()
+		r.set("newest", "newest")
+		second.Rejected()
+		first.Rejected() // a late report of an older token
+		open()
 	})
 }
 
