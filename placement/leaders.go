@@ -17,7 +17,7 @@ func (s *service) newPolicy() *leadership.Policy {
 		},
 		Measure: (&monitor{service: s}).round, Health: s.conditionOf, FastQuorum: s.fastQuorum,
 		Applied: s.node.Applied, TakeOver: s.askToTakeOver, Release: s.node.Cluster.Release,
-		Election: s.c.Election, Go: s.c.Go, Log: s.c.Log,
+		Election: s.c.Election, Reschedule: s.c.Reschedule, Go: s.c.Go, Log: s.c.Log,
 	})
 }
 

@@ -24,7 +24,7 @@ type monitor struct {
 }
 
 // round is leadership.Config.Measure.
-func (m *monitor) round(ctx context.Context) {
+func (m *monitor) round(ctx context.Context, cpuWait time.Duration) {
 	m.pollOlder(ctx)
 	disks, links := make(map[uint64]reports.Latency), make(map[uint64]reports.Latency)
 	requested := false
@@ -38,8 +38,8 @@ func (m *monitor) round(ctx context.Context) {
 	if requested {
 		m.disk.Request()
 	}
-	m.measureDisk(leadership.Sample{Peers: disks})
-	m.measureLinks(leadership.Sample{Peers: links})
+	m.measureDisk(leadership.Sample{CPUWait: cpuWait, Peers: disks})
+	m.measureLinks(leadership.Sample{CPUWait: cpuWait, Peers: links})
 
 	now := m.condition()
 	m.succession.SetSlow(now.Impaired())

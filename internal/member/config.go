@@ -97,6 +97,8 @@ type Hooks struct {
 	Replicas func(router.Replicas) router.Replicas
 	Group    func(control.Group) control.Group
 	Sweep    func(Sweep) Sweep
+	// Reschedule wraps control.Config.Reschedule.
+	Reschedule func(func()) func()
 	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
 	Frame func(frame []byte) []byte
 	// ReshardStep is reshard.Config.Stall.

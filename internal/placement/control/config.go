@@ -45,6 +45,8 @@ type Config struct {
 
 	// Go runs a background task. The member waits for these tasks before it calls Service.Close.
 	Go func(task func())
+	// Reschedule is runtime.Gosched. Its duration shows whether the process is starved of CPU.
+	Reschedule func()
 	// Fail receives an error after which the member must stop.
 	Fail func(error)
 	Log  *slog.Logger

@@ -105,6 +105,12 @@ func (p *process) hooks() member.Hooks {
 				return sweep(ctx, rev)
 			}
 		},
+		Reschedule: func(reschedule func()) func() {
+			if c.options.cpuWait == nil {
+				return reschedule
+			}
+			return func() { time.Sleep(c.options.cpuWait(p.node.id)) }
+		},
 		Frame: c.inspect,
 		ReshardStep: func(ctx context.Context, at string) {
 			if hook := c.atStep.Load(); hook != nil {

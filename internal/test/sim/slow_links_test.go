@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,27 @@ func TestSlowNetworkMovesNoLeader(t *testing.T) {
 	withDisks(t, options{}, func(c *cluster) {
 		c.net.setFar(200 * time.Millisecond)
 		c.wantStableLeaders()
+	})
+}
+
+// A starved node sees its probes and fsyncs finish late. The same latencies count after the starvation has ended.
+func TestCPUStarvationIsNeitherSlowLinksNorASlowDisk(t *testing.T) {
+	var waits [nodes + 1]atomic.Int64
+	withDisks(t, options{cpuWait: func(node uint64) time.Duration { return time.Duration(waits[node].Load()) }}, func(c *cluster) {
+		waits[1].Store(int64(40 * time.Millisecond))
+		c.slowLinks(1, 80*time.Millisecond)
+		c.slowDisk(1, 120*time.Millisecond)
+		wantSlow := func(want bool) {
+			for began := time.Now(); time.Since(began) < 8*time.Second; time.Sleep(liveTick) {
+				c.node(2).put(c.tb, "a", "")
+			}
+			if p := c.node(1).member.Placement; p.LinksSlow() != want || p.DiskSlow() != want {
+				c.tb.Fatalf("slow links: %v, slow disk: %v, want %v", p.LinksSlow(), p.DiskSlow(), want)
+			}
+		}
+		wantSlow(false)
+		waits[1].Store(0)
+		wantSlow(true)
 	})
 }
 

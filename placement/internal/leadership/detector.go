@@ -25,6 +25,8 @@ const (
 type Sample struct {
 	// Latency is 0 if the round has no measurement.
 	Latency time.Duration
+	// CPUWait is the total scheduling delay of the recent rounds. A latency up to that may be due to CPU starvation alone.
+	CPUWait time.Duration
 	// Peers has the latencies of the other nodes, and Groups the voters of each quorum that this node is part of.
 	// They are needed only while the detector is Comparing.
 	Peers  map[uint64]reports.Latency
@@ -104,7 +106,7 @@ func (d *Detector) Observe(s Sample) (changed bool) {
 	}
 	high := s.Latency >= max(d.election/10, minSlowLatency)
 	if s.Latency != 0 {
-		d.recordLocked(s.Latency, high)
+		d.recordLocked(s.Latency, high && s.Latency > s.CPUWait)
 	}
 	before := d.slowLatency
 	switch {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -33,8 +32,10 @@ type Config struct {
 	// State returns the system shard's state, and Reported the node that last reported that it leads a shard, or 0.
 	State    func() *system.State
 	Reported func(shardID uint64) (node uint64)
-	// Measure updates this node's health at the start of each round. It must not block.
-	Measure func(ctx context.Context)
+	// Measure updates this node's health at the start of each round. It must not block. cpuWait is Sample.CPUWait.
+	Measure func(ctx context.Context, cpuWait time.Duration)
+	// Reschedule is runtime.Gosched.
+	Reschedule func()
 	// Health returns the health record of any member, and whether it is recent. It must not block.
 	Health func(node uint64) (c reports.Condition, known bool)
 	// FastQuorum is Detector.FastQuorum of the disk or the links.
@@ -83,8 +84,8 @@ func (p *Policy) Start(ctx context.Context) {
 	reviews, stop := context.WithCancel(ctx)
 	p.stop = stop
 	p.c.Go(func() {
-		periodic.Run(ctx, p.c.Election/rounds, func() {
-			p.c.Measure(ctx)
+		runRounds(ctx, p.c.Election, p.c.Reschedule, func(cpuWait time.Duration) {
+			p.c.Measure(ctx, cpuWait)
 			p.observe()
 			own, _ := p.c.Health(p.c.Self)
 			p.evacuate(ctx, own)
