@@ -37,6 +37,7 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 
 func (m *Member) handle(s remote.Server) {
 	s.Missed, s.Attest = m.Placement.Missed, m.c.Keyring.Attest
+	s.Poll = m.servePolls
 	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
 }
 

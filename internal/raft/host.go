@@ -336,6 +336,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if c.Bind != nil {
 		c.Bind(r)
 	}
+	r.election.term = max(r.Voted().Term, bootstrapTerm)
 	raftIDs, err := r.storedRaftIDs()
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
@@ -492,12 +493,17 @@ func (h *Host) running() []*Replica {
 	return slices.Collect(maps.Values(h.replicas))
 }
 
+// started returns the host's replica of a shard, or nil if none has been started.
+func (h *Host) started(shardID uint64) *Replica {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.replicas[shardID]
+}
+
 // receive passes a chunk of a snapshot to its replica. It refuses the chunk if the replica does not
 // run, and the sender retries later: a replica that starts deletes incomplete snapshots.
 func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
-	h.mu.Lock()
-	r := h.replicas[part.ShardID]
-	h.mu.Unlock()
+	r := h.started(part.ShardID)
 	return r != nil && r.replicaID == replicaOf(part.ReplicaID) && r.intake.receive(part, store)
 }
 

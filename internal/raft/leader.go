@@ -22,6 +22,7 @@ func (r *Replica) leaderUpdated(l Leader) {
 		r.leaderless = time.Now()
 	}
 	r.known = l
+	r.election.observe(l.Term)
 	r.leaderCtx.renew(r.ctx)
 	if l.ReplicaID != 0 && l.Term != r.led {
 		r.led = l.Term

@@ -76,6 +76,8 @@ type Replica struct {
 	// led is the latest term with a known leader. termCtx is canceled when it changes.
 	led     uint64
 	termCtx renewableContext
+	// election decides whether the replica is idle (standing.go).
+	election lastElection
 	// beginning is the term for which a goroutine is proposing a begin entry.
 	beginning uint64
 	// serving is the term in which this replica serves as leader, or 0.

@@ -47,6 +47,8 @@ type Server struct {
 	LockMetrics func(batch []byte) error
 	// Version, if not nil, serves member.Member.AskVersion.
 	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
+	// Poll, if not nil, is raft.Host.ServePolls for all shards.
+	Poll func(polls []raft.Poll) map[uint64]raft.Standing
 	// RollbackChecked, if not nil, is rollback.Guard.Checked.
 	RollbackChecked func() bool
 	// Usage, if not nil, is usage.Service.Serve.
@@ -93,6 +95,8 @@ func (s *Server) Handle(ctx context.Context, request []byte) (answer []byte) {
 		serve = s.lockMetrics
 	case request[0] == methodVersion:
 		serve = s.version
+	case request[0] == methodPoll:
+		serve = s.poll
 	case request[0] == methodChecked:
 		serve = s.rollbackChecked
 	case request[0] == methodAttest:

@@ -78,6 +78,24 @@ func (l *Log) Term(shardID, replicaID uint64) uint64 {
 	return 0
 }
 
+// LastEntry returns the term and index of a replica's last entry, or those of its snapshot if no entry follows that.
+func (l *Log) LastEntry(shardID, replicaID uint64) (term, index uint64, err error) {
+	var end uint64
+	l.mu.Lock()
+	if r := l.replicas[member{shardID, replicaID}]; r != nil {
+		term, index, end = r.snapshot.Term, r.snapshot.Index, r.end()
+	}
+	l.mu.Unlock()
+	if end <= index+1 {
+		return term, index, nil
+	}
+	entries, _, err := l.IterateEntries(nil, 0, shardID, replicaID, end-1, end, 1)
+	if len(entries) == 0 {
+		return term, index, err
+	}
+	return entries[0].Term, entries[0].Index, nil
+}
+
 // IterateEntries appends a replica's entries from low to below high to entries, until they have
 // more than maxSize bytes, and returns them with their size, to which size is added. It stops at
 // the first that isn't there.

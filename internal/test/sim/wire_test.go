@@ -46,7 +46,7 @@ func (p *process) carry(ctx context.Context, c call, fn func(context.Context, *p
 	c.from = p.node.id
 	var f interference
 	// Reports and probes are background traffic, which a test of some other call does not expect.
-	if d := s.interfere.Load(); d != nil && c.name != "Report" && c.name != "Relay" {
+	if d := s.interfere.Load(); d != nil && c.name != "Report" && c.name != "Relay" && c.name != "Poll" {
 		f = (*d)(c)
 	}
 	n := s.net
@@ -92,7 +92,7 @@ var _ peer.Network = mesh{}
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
 	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", 33: "ReleaseLeases", promises: "Promises", waits: "Waits", open: "Open",
-	49: "Write", 50: "Query", 51: "Piece", diskMethod: "Disk", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage",
+	49: "Write", 50: "Query", 51: "Piece", diskMethod: "Disk", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage", 130: "Poll",
 	reportMethod: "Report", placementMethod: "Placement", fitnessMethod: "Fitness",
 }
 
@@ -129,7 +129,7 @@ func describe(request []byte) (call, error) {
 	switch {
 	case name == "Ask":
 		count, shardID = int(shardID), shardmap.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod, name == "Probe", name == "Fitness", name == "Attest", name == "Usage":
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod, name == "Probe", name == "Fitness", name == "Attest", name == "Usage", name == "Poll":
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = shardmap.SystemShard

@@ -1,0 +1,62 @@
+package startup
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+func idle(term, logTerm, logIndex uint64) raft.Standing {
+	return raft.Standing{Idle: true, Term: term, LogTerm: logTerm, LogIndex: logIndex}
+}
+
+func TestNomination(t *testing.T) {
+	const shardID = 4
+	type nomination struct {
+		node, term uint64
+		afterGrace bool
+	}
+	type byNode = map[uint64]raft.Standing
+	for name, tc := range map[string]struct {
+		responses byNode // the other nodes are silent
+		want      nomination
+	}{
+		"equal logs":              {byNode{1: idle(2, 2, 9), 2: idle(2, 2, 9), 3: idle(2, 2, 9)}, nomination{2, 2, false}},
+		"longest log, lower term": {byNode{1: idle(2, 2, 10), 2: idle(5, 2, 9), 3: idle(2, 2, 9)}, nomination{1, 5, false}},
+		"later entry":             {byNode{1: idle(3, 2, 20), 2: idle(3, 2, 20), 3: idle(3, 3, 9)}, nomination{3, 3, false}},
+		"silent voter":            {byNode{1: idle(2, 2, 9), 3: idle(2, 2, 9)}, nomination{3, 2, true}},
+		"live leader":             {byNode{1: {}, 2: idle(2, 2, 9), 3: idle(2, 2, 9)}, nomination{}},
+		"minority":                {byNode{1: idle(2, 2, 9)}, nomination{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*grace)
+				defer cancel()
+				var got nomination
+				var first sync.Once
+				began := time.Now()
+				Elect(ctx, Config{
+					Timeout:    time.Minute,
+					Leaderless: func() map[uint64][]uint64 { return map[uint64][]uint64{shardID: {1, 2, 3}} },
+					Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
+						if term := polls[0].Nominate; term != 0 {
+							first.Do(func() { got = nomination{node, term, time.Since(began) >= grace} })
+						}
+						if standing, ok := tc.responses[node]; ok {
+							return map[uint64]raft.Standing{shardID: standing}, nil
+						}
+						<-ctx.Done()
+						return nil, ctx.Err()
+					},
+				})
+				if got != tc.want {
+					t.Errorf("nominated %+v, want %+v", got, tc.want)
+				}
+			})
+		})
+	}
+}
