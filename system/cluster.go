@@ -37,6 +37,8 @@ type Cluster struct {
 	timeout time.Duration
 	// restoredVersion is Config.RestoredVersion.
 	restoredVersion uint32
+	// sharedVersion is Config.SharedVersion.
+	sharedVersion func(context.Context) uint32
 	// holding is Config.HoldVersion until ReleaseHold.
 	holding atomic.Bool
 	// firstRevision is Config.FirstRevision.
@@ -71,6 +73,9 @@ type Config struct {
 	HoldVersion bool
 	// RestoredVersion, unless 0, is the version at which HoldVersion keeps an automatically restored cluster.
 	RestoredVersion uint32
+	// SharedVersion, unless nil, returns the version of a cluster that this node proposes to create: the lowest
+	// FoundingVersion of the initial members that are present, or 0 if that is unknown. It may wait briefly.
+	SharedVersion func(context.Context) uint32
 	// FirstRevision, unless nil, returns ClusterRecord.FirstRevision for a cluster that this node
 	// proposes to create, or 0. The first proposal that applies decides for all nodes.
 	FirstRevision func() int64
@@ -90,7 +95,7 @@ func Start(c Config) (*Cluster, error) {
 	cluster := &Cluster{
 		machine: c.Machine, counter: &counter{machine: c.Machine}, raising: make(chan struct{}, 1),
 		self: c.Self, first: c.Members, remote: c.Remote, timeout: c.Timeout, firstRevision: c.FirstRevision, restoredVersion: c.RestoredVersion,
-		zones: c.Zones, factor: c.Factor, restored: c.Restored, plan: c.Plan,
+		zones: c.Zones, factor: c.Factor, restored: c.Restored, plan: c.Plan, sharedVersion: c.SharedVersion,
 	}
 	if c.Plan.Placement.Factor != 0 {
 		cluster.factor = 0
@@ -130,6 +135,11 @@ func (c *Cluster) Bootstrap(ctx context.Context, self NodeRecord, nodes []NodeRe
 			}
 		}
 		p.follow(c.plan, c.first)
+		if c.sharedVersion != nil {
+			if version := c.sharedVersion(ctx); version > p.Cluster.Version {
+				p.Cluster.Version, p.Cluster.Created = version, version
+			}
+		}
 		restored := c.State().Order
 		if p.Cluster.FirstRevision = max(restored.Compacted, 0); restored.Begun {
 			p.Order = restored

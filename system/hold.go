@@ -5,15 +5,22 @@ import "cmp"
 // ReleaseHold makes later announcements of this process ignore Config.HoldVersion.
 func (c *Cluster) ReleaseHold() { c.holding.Store(false) }
 
+// FoundingVersion returns the highest version at which a node creates a cluster. The arguments are Config.HoldVersion
+// and Config.RestoredVersion.
+func FoundingVersion(hold bool, restored uint32) uint32 {
+	if !hold || restored == 0 {
+		return Version
+	}
+	return min(max(restored, admitsNodes), Version) // nodes that missed the restore must be able to join
+}
+
 // versionToAnnounce returns the version up to which this node lets the cluster version rise.
 func (c *Cluster) versionToAnnounce() uint32 {
 	if !c.holding.Load() {
 		return Version
 	}
-	s, highest := c.State(), uint32(Version)
-	if c.restoredVersion != 0 {
-		highest = min(highest, max(c.restoredVersion, s.Cluster.Version, admitsNodes)) // nodes that missed the restore must be able to join
-	}
+	s := c.State()
+	highest := min(max(FoundingVersion(true, c.restoredVersion), s.Cluster.Version), Version)
 	return min(s.heldVersion(c.self), highest)
 }
 

@@ -36,6 +36,8 @@ type Roster struct {
 	instance string
 	// zone is this node's failure domain.
 	zone string
+	// foundingVersion is peer.Membership.FoundingVersion.
+	foundingVersion uint32
 
 	mu sync.Mutex
 	// newer are nodes that this one does not know and that have proved to know more of the members than it does, by id;
@@ -44,8 +46,8 @@ type Roster struct {
 	// refusals holds the nodes of which this one is no part of the cluster; protected by
 	// mu.
 	refusals map[uint64]bool
-	// zones are those that the other first nodes gave in their handshakes; protected by mu.
-	zones map[uint64]string
+	// met has the latest handshake of each other initial member; protected by mu.
+	met map[uint64]peer.Membership
 }
 
 var _ control.Roster = (*Roster)(nil)
@@ -59,7 +61,7 @@ func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 	}
 	return &Roster{
 		self: id.NodeID, instance: id.Instance, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
-		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), zones: make(map[uint64]string),
+		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), met: make(map[uint64]peer.Membership),
 	}
 }
 
@@ -219,7 +221,10 @@ func (r *Roster) URLs(node uint64) []string {
 // Says is what this node says of the members to another.
 func (r *Roster) Says(other uint64) peer.Membership {
 	state := r.system.State()
-	return peer.Membership{Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Zone: r.zone, Other: state.Nodes[other].Instance}
+	return peer.Membership{
+		Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Zone: r.zone, Other: state.Nodes[other].Instance,
+		FoundingVersion: r.foundingVersion,
+	}
 }
 
 // Admit judges another node. A node that was announced with another data directory is
@@ -244,7 +249,7 @@ func (r *Roster) Admit(h peer.Hello) error {
 		r.newer[h.Node] = h
 	}
 	if slices.Contains(self.First, h.Node) {
-		r.zones[h.Node] = h.Zone
+		r.met[h.Node] = h.Membership
 	}
 	return nil
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
-	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -32,11 +31,11 @@ func (m *Member) StartSystem() (err error) {
 			factor = 0 // the flags are those of a larger cluster, whose other nodes join later
 		}
 	}
-	automatic := cmp.Or(restoration.PlanOf(m.c.Identity()), new(restoration.Plan))
 	m.Cluster, err = system.Start(system.Config{
 		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
-		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan, RestoredVersion: automatic.Version,
+		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
+		RestoredVersion: restoredVersion(m.c.Identity()), SharedVersion: m.sharedVersion,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
 		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
 			return remote.Witness(ctx, m.Network, node)

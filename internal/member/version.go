@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/latchkey-db/latchkey/internal/member/restoration"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -31,4 +33,12 @@ func (m *Member) logHold() {
 		m.log.Info("holding the cluster version; newer features stay off until latchkey upgrade finalize",
 			slog.Any("version", s.Cluster.Version), slog.Int("supported", system.Version))
 	}
+}
+
+// restoredVersion is system.Config.RestoredVersion.
+func restoredVersion(id datadir.Identity) uint32 {
+	if plan := restoration.PlanOf(id); plan != nil {
+		return plan.Version
+	}
+	return 0
 }

@@ -78,6 +78,8 @@ type Membership struct {
 	Other string `json:"other,omitempty"`
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.
 	Initial uint64 `json:"initial,omitempty"`
+	// FoundingVersion is the highest version at which the node would create a cluster. Releases up to 1.1 send none.
+	FoundingVersion uint32 `json:"founding_version,omitempty"`
 	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`
 	// Veto is why the node lets no empty cluster be created. Held is then set too, for earlier releases.

@@ -76,7 +76,7 @@ func (p *process) shards() map[uint64]*shard.Data { return p.local.Serving() }
 // letIn reports whether two processes let each other in, as nodes judge when they connect. What is sent away for good
 // ends.
 func letIn(a, b *process) bool {
-	if a.node.c.monitor == nil {
+	if a.node.c.monitor == nil && a.State().Cluster.ID != 0 && b.State().Cluster.ID != 0 {
 		return true
 	}
 	here, there := a.admits(b), b.admits(a)
