@@ -14,7 +14,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -318,13 +317,6 @@ func (c *Cluster) ClearAlarm(ctx context.Context, member uint64, t pb.AlarmType)
 	return []*pb.AlarmMember{{MemberID: member, Alarm: t}}, nil
 }
 
-// Follow makes sessions hear of the tokens that begin and end from now on. It is
-// called when the log that was there at the start has been applied: tokens do not
-// outlive the process that they were made in, though the log may tell of them again.
-func (c *Cluster) Follow(sessions auth.Sessions) {
-	c.replica.Between(func() { c.machine.follow(sessions) })
-}
-
 // ConfirmUsers proves that the users and roles of State are the newest.
 func (c *Cluster) ConfirmUsers(ctx context.Context) error { return c.confirmed(ctx) }
 
@@ -337,17 +329,6 @@ func (c *Cluster) ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) er
 	}
 	_, err = c.send(ctx, kindUsers, payload)
 	return err
-}
-
-// Login has a simple token made of prefix for a user whose password was right.
-func (c *Cluster) Login(ctx context.Context, user, prefix string) (token string, err error) {
-	payload, err := json.Marshal(login{user, prefix})
-	if err != nil {
-		return "", fmt.Errorf("encode login: %w", err)
-	}
-	result, err := c.send(ctx, kindLogin, payload)
-	token, _ = result.(string)
-	return token, err
 }
 
 // propose puts a command through the system shard and returns what it found.

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/admission/logins"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -61,12 +62,6 @@ type alarm struct {
 	Raise bool `json:"raise"`
 }
 
-// login makes a simple token of a prefix for a user whose password was right.
-type login struct {
-	User   string `json:"user"`
-	Prefix string `json:"prefix"`
-}
-
 // Machine is the state machine of the system shard.
 type Machine struct {
 	db     *pebble.DB
@@ -76,6 +71,8 @@ type Machine struct {
 	changed atomic.Pointer[chan struct{}]
 	// sessions hears of tokens that begin and end; nil where nobody listens.
 	sessions auth.Sessions
+	// tokens are the stored tokens. They are not part of state, which each change copies.
+	tokens logins.Table
 }
 
 var _ raft.Machine = (*Machine)(nil)
@@ -109,13 +106,13 @@ func (m *Machine) show(s *State) {
 // BeginReload does nothing: published states stay valid.
 func (m *Machine) BeginReload() {}
 
-// Reload takes over what Pebble holds. Of the tokens that began and ended in between
-// nothing is written down, so that all end, as with a new process: clients log in again.
+// Reload loads the state from Pebble. It ends all tokens that are not stored, because it may skip their revocation.
 func (m *Machine) Reload() error {
-	s, err := load(m.db, m.prefix)
+	s, tokens, err := load(m.db, m.prefix)
 	if err != nil {
 		return fmt.Errorf("load system state: %w", err)
 	}
+	m.tokens.Load(tokens)
 	if m.sessions != nil {
 		m.sessions.EndAll()
 	}
@@ -159,11 +156,8 @@ func (r *run) change() *State {
 func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed error) {
 	switch kind(c.Kind) {
 	case kindBootstrap:
-		var p bootstrap
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode bootstrap: %w", err)
-		}
-		return r.bootstrap(p), nil, r.out.err
+		failed = carried(r, c, func(p bootstrap) { result = r.bootstrap(p) })
+		return result, nil, failed
 	case kindNode:
 		var p NodeRecord
 		if err := decode(c.Payload, &p); err != nil {
@@ -205,7 +199,13 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		rejected, failed = r.changeUsers(c.Payload)
 		return nil, rejected, failed
 	case kindLogin:
-		return r.loginCommand(c.Payload)
+		failed = carried(r, c, func(p login) { result, rejected = r.login(p) })
+		return result, rejected, failed
+	case kindStoredLogin:
+		failed = carried(r, c, func(p storedLogin) { result, rejected = r.storedLogin(p) })
+		return result, rejected, failed
+	case kindTokens:
+		return nil, nil, carried(r, c, r.reportTokens)
 	default:
 		return nil, nil, fmt.Errorf("command of kind %d: %w", c.Kind, keys.ErrNewer)
 	}
@@ -325,35 +325,8 @@ func (r *run) users(p *pb.InternalRaftRequest) error {
 			r.out.delete(roleKey(name))
 		}
 	}
-	if effect.Ended != "" {
-		r.tokens = append(r.tokens, func(s auth.Sessions) { s.End(effect.Ended) })
-	}
-	if effect.EndAll {
-		r.tokens = append(r.tokens, auth.Sessions.EndAll)
-	}
+	r.revokeTokens(effect)
 	return nil
-}
-
-// loginCommand applies a command of kindLogin.
-func (r *run) loginCommand(payload []byte) (result any, rejected, failed error) {
-	var p login
-	if err := decode(payload, &p); err != nil {
-		return nil, nil, fmt.Errorf("decode login: %w", err)
-	}
-	token, rejected := r.login(p)
-	return token, rejected, r.out.err
-}
-
-// login returns the token, or why there is none.
-func (r *run) login(p login) (token string, rejected error) {
-	next, token, err := r.current().Auth.Login(p.User, p.Prefix)
-	if err != nil {
-		return "", err
-	}
-	r.change().Auth = next
-	r.out.set(settingsKey(), next.Settings)
-	r.tokens = append(r.tokens, func(s auth.Sessions) { s.Begin(token, p.User) })
-	return token, nil
 }
 
 // Begin does nothing.

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/admission/logins"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )
@@ -98,11 +99,11 @@ func (r *records) delete(key []byte) {
 }
 
 // load reads all records.
-func load(db *pebble.DB, prefix []byte) (s *State, err error) {
+func load(db *pebble.DB, prefix []byte) (s *State, tokens []logins.Record, err error) {
 	low := append(slices.Clone(prefix), stateTag)
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: low, UpperBound: append(slices.Clone(prefix), stateTag+1)})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
 	s = &State{
@@ -112,17 +113,24 @@ func load(db *pebble.DB, prefix []byte) (s *State, err error) {
 	// The version is checked first, because it explains any unknown record or field.
 	if key := slices.Concat(prefix, clusterKey()); it.SeekGE(key) && bytes.Equal(it.Key(), key) && json.Unmarshal(it.Value(), &s.Cluster) == nil {
 		if err := s.checkVersion(); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	for it.First(); it.Valid(); it.Next() {
-		if err := s.take(it.Key()[len(low):], it.Value()); err != nil {
-			return nil, fmt.Errorf("record %q: %w", it.Key()[len(prefix):], err)
+		if key := it.Key()[len(low):]; len(key) > 0 && key[0] == tokenTag {
+			var token logins.Record
+			err = decode(it.Value(), &token)
+			tokens = append(tokens, token)
+		} else {
+			err = s.take(key, it.Value())
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("record %q: %w", it.Key()[len(prefix):], err)
 		}
 	}
 	s.Auth.Index()
 	s.deriveSystem()
-	return s, it.Error()
+	return s, tokens, it.Error()
 }
 
 // deriveSystem fills in the record of the system shard, which is not written before the members or the placement change:

@@ -20,7 +20,7 @@ import (
 
 const (
 	// Version is the newest cluster version that this program speaks.
-	Version = 15
+	Version = 16
 	// firstVersion is that of a cluster whose nodes have not announced what they speak.
 	firstVersion = 1
 

@@ -26,19 +26,12 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// A01, on one node: a token over a crash is accepted, or refused with the text that
-// makes clients log in again. Clients with name and password notice nothing.
+// A01, on one node: a token survives a crash, and clients with a name and password notice nothing.
 func TestTokensOverRestarts(t *testing.T) {
 	t.Parallel()
-	for name, tc := range map[string]struct {
-		flag string
-		want error
-	}{
-		"simple": {"--auth-token=simple", rpctypes.ErrGRPCInvalidAuthToken},
-		"jwt":    {harness.JWTFlag(t), nil},
-	} {
+	for name, flag := range map[string]string{"simple": "--auth-token=simple", "jwt": harness.JWTFlag(t)} {
 		t.Run(name, func(t *testing.T) {
-			s := serveUsers(t, tc.flag)
+			s := serveUsers(t, flag)
 			s.member("u", mayBoth, "k", "")
 			s.enable()
 			token, c := s.token("u"), s.login("u")
@@ -49,7 +42,7 @@ func TestTokensOverRestarts(t *testing.T) {
 			harness.WantStatus(t, "before the crash", get(), nil)
 			for range 2 {
 				s.Restart()
-				harness.WantStatus(t, "after a crash", get(), tc.want)
+				harness.WantStatus(t, "after a crash", get(), nil)
 				if _, err := c.Put(s.Bound(), "k", "v"); err != nil {
 					t.Errorf("put with name and password: %v", err)
 				}

@@ -72,8 +72,9 @@ type Config struct {
 	// Limits are the sizes of the node's budgets. Zero fields get defaults.
 	Limits budget.Limits
 
-	// Tokens, if not nil, follows logins.
-	Tokens auth.Sessions
+	// Tokens, if not nil, issues and verifies auth tokens. TokenTTL is the TTL of stored tokens; 0 for the default.
+	Tokens   auth.Tokens
+	TokenTTL time.Duration
 	// Observer, if not nil, observes the data replicas.
 	Observer contract.Observer
 	// Suspect, if not nil, is router.Config.Suspect.

@@ -85,10 +85,7 @@ func (m *Member) Join(ctx context.Context, early func() error) error {
 	if factor := m.Cluster.State().Placement.Factor; m.c.Factor != 0 && m.c.Factor != factor {
 		m.log.Warn("ignoring --replication-factor: the cluster has another factor, which latchkey placement changes", slog.Int("factor", factor))
 	}
-	if m.c.Tokens != nil {
-		// Not earlier: the startup log contains the logins of earlier processes.
-		m.Cluster.Follow(m.c.Tokens)
-	}
+	m.acceptTokens()
 	if err := m.startData(); err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
 		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
 		RollbackChecked: func() bool { return n.rollback.checked() },
-		Limits:          limitsOf(c), Tokens: n.tokens, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
+		Limits:          limitsOf(c), Tokens: n.tokens, TokenTTL: c.AuthTokenTTL, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
 	})
 	return err
 }

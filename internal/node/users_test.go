@@ -180,7 +180,7 @@ func TestCheckedBeforeAChange(t *testing.T) {
 	}
 }
 
-// Users, roles and the fence outlive a power cut. Tokens do not.
+// Users, roles, tokens and the fence outlive a power cut.
 func TestUsersSurvivePowerCuts(t *testing.T) {
 	c := &crashable{t: t, rnd: rand.New(rand.NewPCG(1, 1)), state: vfs.NewCrashableMem(), raft: raftvfs.NewStrictMem()}
 	c.start()
@@ -191,7 +191,7 @@ func TestUsersSurvivePowerCuts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := c.node.tokens.Identify(token, 1); !ok {
+	if _, ok := c.node.member.Tokens().Identify(token, 1); !ok {
 		t.Error("the token is not known")
 	}
 	want, err := c.node.router.ConfirmUsers(t.Context())
@@ -207,7 +207,7 @@ func TestUsersSurvivePowerCuts(t *testing.T) {
 	if got.Settings != want.Settings || len(got.Users) != len(want.Users) || len(got.Roles) != len(want.Roles) {
 		t.Errorf("%+v after a power cut, %+v before", got.Settings, want.Settings)
 	}
-	if id, ok := c.node.tokens.Identify(token, 1); ok {
+	if id, ok := c.node.member.Tokens().Identify(token, 1); !ok || id.User != "u" {
 		t.Errorf("the token of before gives %+v", id)
 	}
 	put := &pb.PutRequest{Key: []byte("k")}

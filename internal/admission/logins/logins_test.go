@@ -1,0 +1,140 @@
+package logins
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const ttl = 80 * time.Second
+
+func record(number uint64, user string) Record {
+	return Record{Number: number, User: user, Digest: Digest("secret"), Recency: number}
+}
+
+func valid(t *Table, number uint64) bool {
+	_, ok := t.Use(fmt.Sprint("secret.", number))
+	return ok
+}
+
+// pair is two nodes that apply each report at once.
+type pair struct {
+	t     *testing.T
+	nodes [2]Table
+	down  atomic.Bool
+}
+
+func newPair(t *testing.T, tokens uint64) *pair {
+	t.Helper()
+	p := &pair{t: t}
+	for i := range p.nodes {
+		n := &p.nodes[i]
+		n.Load(nil)
+		for number := range tokens {
+			n.Add(record(number+1, "u"))
+		}
+		n.Open(ttl)
+		go n.Maintain(t.Context(), p)
+		time.Sleep(time.Second)
+	}
+	return p
+}
+
+func (p *pair) ConfirmUsers(context.Context) error {
+	if p.down.Load() {
+		return errors.New("no quorum")
+	}
+	return nil
+}
+
+func (p *pair) ReportTokens(_ context.Context, r Report) error {
+	if n := len(r.Used) + len(r.Expired); n > maxReport {
+		p.t.Errorf("a report has %d numbers", n)
+	}
+	for i := range p.nodes {
+		p.nodes[i].Touch(r.Used, 0)
+		p.nodes[i].Delete(r.Expired)
+	}
+	return nil
+}
+
+// keepUsing uses the first token at the second node for three TTLs.
+func (p *pair) keepUsing() {
+	p.t.Helper()
+	for range 6 {
+		time.Sleep(ttl / 2)
+		if !valid(&p.nodes[1], 1) {
+			p.t.Fatal("a token in use was rejected")
+		}
+	}
+}
+
+func TestUseAtOneNodeCountsAtAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 2*maxReport)
+		p.keepUsing()
+		if !valid(&p.nodes[0], 1) {
+			t.Error("the other node rejects the token")
+		}
+		time.Sleep(ttl + ttl/roundsPerTTL)
+		if valid(&p.nodes[0], 1) || valid(&p.nodes[1], 1) {
+			t.Error("an unused token outlasts its TTL by more than a round")
+		}
+		time.Sleep(ttl / 2)
+		if !p.nodes[0].empty() {
+			t.Error("expired tokens are still stored")
+		}
+	})
+}
+
+func TestOutageDeletesNoTokenInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 2)
+		p.keepUsing()
+		p.down.Store(true)
+		p.keepUsing()
+		p.down.Store(false)
+		time.Sleep(ttl / 2)
+		if !valid(&p.nodes[0], 1) {
+			t.Error("the first node to reach the quorum deleted a token that the other was using")
+		}
+	})
+}
+
+func TestOnlyTheExactTokenIsValid(t *testing.T) {
+	var table Table
+	table.Load([]Record{record(1, "u")})
+	if valid(&table, 1) {
+		t.Error("a token is valid before Open")
+	}
+	table.Open(ttl)
+	for _, token := range []string{"", ".", ".1", "secret", "secret.", "secret.2", "secret.01", "secret.1.1", "other.1", string(Digest("secret")) + ".1"} {
+		if _, ok := table.Use(token); ok {
+			t.Errorf("%q is valid", token)
+		}
+	}
+	if user, ok := table.Use("secret.1"); !ok || user != "u" {
+		t.Errorf("the token gives %q, %v", user, ok)
+	}
+}
+
+func TestFloodEvictsOnlyItsOwnIdleTokens(t *testing.T) {
+	var table Table
+	table.Load([]Record{record(1, "other")})
+	const first, last = 2, maxPerUser + 1
+	for number := uint64(first); number <= last; number++ {
+		if evicted := table.Add(record(number, "u")); evicted != nil {
+			t.Fatalf("login %d evicted tokens", number)
+		}
+	}
+	table.Touch([]uint64{first}, last)
+	evicted := table.Add(record(last+1, "u"))
+	if len(evicted) != maxPerUser+1-keptPerUser || slices.Min(evicted) != first+1 || slices.Max(evicted) != first+uint64(len(evicted)) {
+		t.Errorf("evicted %d tokens from %d to %d", len(evicted), slices.Min(evicted), slices.Max(evicted))
+	}
+}
