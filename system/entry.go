@@ -42,7 +42,7 @@ type entryCommand struct {
 // AdmitsNodes reports whether all nodes support automatic joining.
 func (s *State) AdmitsNodes() bool { return s.allows(admitsNodes) }
 
-// AdmitsInPlaceOf is AdmitsNodes for a node that replaces a member. One that has never started holds the cluster
+// AdmitsInPlaceOf is AdmitsNodes for a node that replaces a member. One that has never started can hold the cluster
 // version down, so only the others must support its replacement.
 func (s *State) AdmitsInPlaceOf(id uint64) bool { return s.allowsWithout(id, admitsNodes) }
 

@@ -13,7 +13,7 @@ import (
 // state, says so: it is the lowest that all nodes speak. Each announces with its start what it
 // speaks, by the same log, and the announcement that leaves none behind raises the number. It is never lowered:
 // what has been written stays. A node that does not speak it does not start, or stops where
-// it hears of it.
+// it hears of it. A new cluster starts at the version of its founders (Config.SharedVersion).
 //
 // A change of formats takes the next number: its kinds, fields and forms are proposed if the
 // state that the proposer knows allows it. That may be older than the newest, which is safe.

@@ -92,8 +92,10 @@ func (m *Member) dead(n system.NodeRecord) bool {
 func (s Service) dismissDead(ctx context.Context, id uint64) error {
 	return s.judged(ctx, (*system.State).AdmitsNodes, func(state *system.State) error {
 		_, promoted := s.Replica().Voters()
-		n, voters := state.Nodes[id], slices.DeleteFunc(state.Voters(), func(v system.NodeRecord) bool {
-			return !v.Standby && promoted[state.ReplicaOf(shardmap.SystemShard, v.ID)] == ""
+		// An initial member has its vote, and counts, even if it has never started.
+		n, voters := state.Nodes[id], slices.DeleteFunc(state.SortedNodes(), func(v system.NodeRecord) bool {
+			replica := state.ReplicaOf(shardmap.SystemShard, v.ID)
+			return v.Learner || v.Leaving || replica == 0 || !v.Standby && promoted[replica] == ""
 		})
 		switch {
 		case !s.member.dead(n):

@@ -57,7 +57,21 @@ func (m *Member) awaitFounders(ctx context.Context, enough func(met []peer.Membe
 func (r *Roster) founders() map[uint64]peer.Membership {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	founders := maps.Clone(r.met)
-	founders[r.self] = r.Says(r.self)
+	founders := map[uint64]peer.Membership{r.self: r.Says(r.self)}
+	for node, h := range r.met {
+		founders[node] = h.Membership
+	}
 	return founders
+}
+
+// metCluster reports whether an initial member has named a cluster ID in its latest handshake.
+func (r *Roster) metCluster(id uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, h := range r.met {
+		if id != 0 && h.Cluster == id {
+			return true
+		}
+	}
+	return false
 }

@@ -24,6 +24,8 @@ type peerClaim struct {
 	Members uint64
 	// Other is the data directory ID that it has on record for the node that it connects to.
 	Other string
+	// SameCluster says that a peer from the node's directory has named the same cluster ID.
+	SameCluster bool
 }
 
 // admit decides whether a peer may talk to the node's replicas. Its errors are those of system.State.Admits.
@@ -31,12 +33,15 @@ type peerClaim struct {
 // All other members may have been replaced while the node was down. An unknown peer is therefore admitted,
 // with newer set, if it knows more membership changes and the node's directory ID, which only members know.
 // It may have been removed since; Raft's terms and logs judge what it says.
+// Nobody knows the directory ID of an initial member that starts late, so the cluster ID takes its place.
 func (n *localNode) admit(state *system.State, p peerClaim) (newer bool, err error) {
 	err = state.Admits(p.ID, p.Instance)
 	if !errors.Is(err, system.ErrNotMember) {
 		return false, err
 	}
-	if p.Members > state.Cluster.Members && p.Other != "" && p.Other == n.Instance {
+	knowsDirectory := p.Other != "" && p.Other == n.Instance
+	unannounced := !n.Joined && p.Other == "" && state.Nodes[n.ID].Instance == ""
+	if p.Members > state.Cluster.Members && (knowsDirectory || unannounced && p.SameCluster) {
 		return true, nil
 	}
 	// A state that is empty, or older than the node's own join, may lack nodes that the directory names.

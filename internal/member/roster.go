@@ -47,7 +47,7 @@ type Roster struct {
 	// mu.
 	refusals map[uint64]bool
 	// met has the latest handshake of each other initial member; protected by mu.
-	met map[uint64]peer.Membership
+	met map[uint64]peer.Hello
 }
 
 var _ control.Roster = (*Roster)(nil)
@@ -61,7 +61,7 @@ func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 	}
 	return &Roster{
 		self: id.NodeID, instance: id.Instance, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
-		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), met: make(map[uint64]peer.Membership),
+		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), met: make(map[uint64]peer.Hello),
 	}
 }
 
@@ -234,7 +234,8 @@ func (r *Roster) Admit(h peer.Hello) error {
 	for _, m := range r.first {
 		self.First = append(self.First, m.ID)
 	}
-	newer, err := self.admit(r.system.State(), peerClaim{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other})
+	claim := peerClaim{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other, SameCluster: r.metCluster(h.Cluster)}
+	newer, err := self.admit(r.system.State(), claim)
 	switch {
 	case errors.Is(err, system.ErrRemoved):
 		return peer.ErrRemoved
@@ -249,7 +250,7 @@ func (r *Roster) Admit(h peer.Hello) error {
 		r.newer[h.Node] = h
 	}
 	if slices.Contains(self.First, h.Node) {
-		r.met[h.Node] = h.Membership
+		r.met[h.Node] = h
 	}
 	return nil
 }

@@ -3,7 +3,9 @@
 package node
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -40,4 +42,39 @@ func TestClusterFormsWithoutOneMember(t *testing.T) {
 			c.holds("x", "later")
 		})
 	}
+}
+
+// The late member's flags do not list the leader, and the leader does not know the member's directory.
+func TestLateMemberFollowsAJoinedLeader(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.lax = true
+	late := c.machines[2]
+	c.machines = c.machines[:2]
+	c.start(c.machines...)
+	c.grow("new")
+	joined := c.machines[2].node.cluster.Replica()
+	until(t, "the new node to lead", func() bool {
+		for _, m := range c.machines[:2] {
+			if r := m.node.cluster.Replica(); r.Serving() != 0 {
+				_ = r.Transfer(joined.ReplicaID()) // retried
+			}
+		}
+		return joined.Serving() != 0
+	})
+	c.machines = append(c.machines, late)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	check(t, late.launch(ctx.Done()))
+}
+
+func TestAbsentMemberCountsTowardTheMinimum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, "--remove-dead-members-after=10s")
+	c.start(c.machines[:2]...)
+	until(t, "a decision about the absent member", func() bool {
+		refused := c.machines[0].log.contains("--min-members") || c.machines[1].log.contains("--min-members")
+		return refused || len(c.service().State().Nodes) < 3
+	})
+	c.start(c.machines[2])
 }

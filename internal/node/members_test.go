@@ -197,7 +197,7 @@ func TestFirstMemberThatNeverStartsIsReplaced(t *testing.T) {
 			never = id
 		}
 	}
-	if _, err := c.service().AddMember(t.Context(), []string{"http://127.0.0.1:1"}, false); !errors.Is(err, system.ErrVersion) {
+	if _, err := c.service().AddMember(t.Context(), []string{"http://127.0.0.1:1"}, false); !errors.Is(err, system.ErrUnhealthy) {
 		t.Errorf("a member is added: %v", err)
 	}
 	c.remove(c.machines[2], never)

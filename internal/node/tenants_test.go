@@ -4,7 +4,6 @@ package node
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -15,22 +14,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
-
-// A member that has never started keeps the cluster version low, as an older binary does.
-func TestAQuotaNeedsTheClusterVersion(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.start(c.machines[:2]...)
-	c.put("a", "of two")
-	set := func() error {
-		return c.machines[0].node.cluster.SetQuota(t.Context(), []byte("t/"), func(q *quota.Quota) { q.Keys = 2 })
-	}
-	if err := set(); !errors.Is(err, quota.ErrVersion) {
-		t.Fatalf("got %v, want %v", err, quota.ErrVersion)
-	}
-	c.start(c.machines[2])
-	until(t, "the quota", func() bool { return set() == nil })
-}
 
 // Each shard has one replica, so two of the three gateways measure it remotely.
 func TestAQuotaSurvivesReshardsRestartsAndRestores(t *testing.T) {

@@ -158,12 +158,12 @@ func newCluster(tb testing.TB, o options) *cluster {
 	return c
 }
 
-// awaitFormed waits until every node knows the final cluster version and serves from all its replicas.
+// awaitFormed waits until every node knows the final cluster version and all announcements, and serves from all its replicas.
 func (c *cluster) awaitFormed(ctx context.Context) {
 	c.tb.Helper()
 	for _, p := range c.alive() {
 		for id := range p.State().Shards {
-			for p.State().Cluster.Version != system.Version || p.ReplicaOf(id, p.node.id) != 0 && p.shards()[id] == nil {
+			for p.State().Cluster.Version != system.Version || len(p.Started()) < len(p.State().Nodes) || p.ReplicaOf(id, p.node.id) != 0 && p.shards()[id] == nil {
 				if !pause(ctx, time.Millisecond) {
 					c.tb.Fatalf("node %d does not serve shard %d", p.node.id, id)
 				}
