@@ -16,6 +16,7 @@ const (
 	// pollInterval is the pause between two polls of one node.
 	pollInterval = 25 * time.Millisecond
 	// grace is how long an idle majority waits for a missing voter, which may be the leader.
+	// An idle response also expires after this time.
 	grace = 300 * time.Millisecond
 )
 
@@ -30,6 +31,13 @@ type Config struct {
 	Timeout time.Duration
 }
 
+// response is the result of one poll.
+type response struct {
+	// standings is by shard ID, and empty if the poll failed.
+	standings map[uint64]raft.Standing
+	received  time.Time
+}
+
 // poller is the state of one call of Elect.
 type poller struct {
 	Config
@@ -40,15 +48,15 @@ type poller struct {
 	mu sync.Mutex
 	// inFlight has the nodes whose poll has not returned.
 	inFlight map[uint64]bool
-	// standings has each node's latest response, by node and shard.
-	standings map[uint64]map[uint64]raft.Standing
+	// latest has each node's latest response.
+	latest map[uint64]response
 	// idleSince is when each shard was first seen with an idle majority.
 	idleSince map[uint64]time.Time
 }
 
 // Elect polls the voters of leaderless shards and nominates candidates, until ctx ends.
 func Elect(ctx context.Context, c Config) {
-	p := &poller{Config: c, inFlight: make(map[uint64]bool), standings: make(map[uint64]map[uint64]raft.Standing)}
+	p := &poller{Config: c, inFlight: make(map[uint64]bool), latest: make(map[uint64]response)}
 	defer p.calls.Wait()
 	for timing.Sleep(ctx, pollInterval) {
 		p.round(ctx, c.Leaderless())
@@ -76,7 +84,8 @@ func (p *poller) pollsLocked(shards map[uint64][]uint64) map[uint64][]raft.Poll 
 		}
 		responses := make(map[uint64]raft.Standing)
 		for _, node := range voters {
-			if standing, ok := p.standings[node][shardID]; ok {
+			latest := p.latest[node]
+			if standing, ok := latest.standings[shardID]; ok && (!standing.Idle || time.Since(latest.received) < grace) {
 				responses[node] = standing
 			}
 		}
@@ -110,7 +119,7 @@ func (p *poller) poll(ctx context.Context, node uint64, polls []raft.Poll) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.standings[node] = standings
+	p.latest[node] = response{standings: standings, received: time.Now()}
 	delete(p.inFlight, node)
 }
 

@@ -60,3 +60,24 @@ func TestNomination(t *testing.T) {
 		})
 	}
 }
+
+func TestOldResponseNominatesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*grace)
+		defer cancel()
+		began := time.Now()
+		Elect(ctx, Config{
+			Timeout:    time.Minute,
+			Leaderless: func() map[uint64][]uint64 { return map[uint64][]uint64{3: {1, 2, 0}} },
+			Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
+				if polls[0].Nominate != 0 {
+					t.Errorf("node %d was nominated, although the other has fallen silent", node)
+				}
+				if node == 2 && time.Since(began) > pollInterval {
+					<-ctx.Done()
+				}
+				return map[uint64]raft.Standing{3: idle(2, 2, 9)}, ctx.Err()
+			},
+		})
+	})
+}
