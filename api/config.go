@@ -86,6 +86,9 @@ type Config struct {
 
 	// Tokens issues and verifies auth tokens. Required.
 	Tokens auth.Tokens
+	// TokensPending, if not nil, reports that Tokens cannot verify tokens yet. A call with a token then fails as
+	// unavailable, so that its client keeps the token.
+	TokensPending func() bool
 	// BcryptCost is the cost of password hashes. Zero: auth.DefaultCost.
 	BcryptCost int
 	// CertificateUsers makes the common name of a verified client certificate identify a user.

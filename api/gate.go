@@ -32,6 +32,8 @@ const maxChecks = 4
 type gate struct {
 	users  contract.Users
 	tokens auth.Tokens
+	// tokensPending is Config.TokensPending.
+	tokensPending func() bool
 	// certificates is set if the common name of a client certificate identifies a user.
 	certificates bool
 	log          *slog.Logger
@@ -67,6 +69,9 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 		return users, auth.Server, nil // the server's own calls (lockStore.AsServer) need no credentials
 	}
 	if token, ok := tokenOf(ctx); ok {
+		if g.tokensPending != nil && g.tokensPending() {
+			return users, auth.Identity{}, errNoLeader
+		}
 		login := keptLoginOf(ctx)
 		if id, ok := login.identify(users); ok {
 			return users, id, nil

@@ -127,8 +127,7 @@ func newPGCluster(t *testing.T, auth bool) *pgCluster {
 	t.Helper()
 	var flags []string
 	if auth {
-		// Simple tokens end with the server, and etcd 3.7's answer to a renewal with
-		// one is not what this Patroni takes as a reason to log in again.
+		// This Patroni does not log in again after etcd 3.7's response to a renewal with an invalid simple token.
 		flags = []string{harness.JWTFlag(t)}
 	}
 	owner, err := harness.UserOf("postgres")

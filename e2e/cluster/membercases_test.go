@@ -55,8 +55,7 @@ func (c *cluster) idOf(through *clientv3.Client, n *faults.Node) uint64 {
 	return 0
 }
 
-// A01: a token is good on every node, restarted and new ones too, or refused in the way that makes
-// clients log in again.
+// A01: a token is good on every node, restarted and new ones too.
 func TestTokensOnNewMembers(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -111,7 +110,7 @@ func tokensOnNewMembers(c *cluster) {
 		conn, err := grpc.NewClient(n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
 		c.must(err)
 		_, err = pb.NewKVClient(conn).Range(metadata.AppendToOutgoingContext(ctx, "token", auth.Token), &pb.RangeRequest{Key: []byte("k")})
-		if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
+		if err != nil {
 			c.t.Errorf("%s, with the token from before: %v", n.Name, err)
 		}
 		c.must(conn.Close())

@@ -13,6 +13,12 @@ func (m *Member) Tokens() auth.Tokens {
 	return m.c.Tokens
 }
 
+// TokensPending is api.Config.TokensPending.
+func (m *Member) TokensPending() bool {
+	_, simple := m.c.Tokens.(*auth.Simple)
+	return simple && !m.acceptsTokens.Load()
+}
+
 // storedTokens accepts the stored tokens, and those from before cluster version 16, which Simple keeps in memory.
 type storedTokens struct {
 	*auth.Simple
@@ -40,5 +46,6 @@ func (m *Member) acceptTokens() {
 	}
 	stored := m.Roster.system.Tokens()
 	stored.Open(ttl)
+	m.acceptsTokens.Store(true)
 	m.background.Go(func() { stored.Maintain(m.ctx, m.Cluster) })
 }

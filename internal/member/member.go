@@ -61,6 +61,8 @@ type Member struct {
 	syncer        *raft.Syncer
 	logWrites     raft.LogWrites
 	silence       silence
+	// acceptsTokens is set by acceptTokens.
+	acceptsTokens atomic.Bool
 	// caughtUp is set once Join has succeeded.
 	caughtUp atomic.Bool
 	// fullyJoined is set once CheckJoined has succeeded.

@@ -273,7 +273,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	n.server, err = api.NewServer(n.withTracing(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
 		Backend: n.backend(c.StrictReconfigCheck), Peers: n.member.LockPeers(), Tokens: n.member.Tokens(), BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
-		DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
+		TokensPending: n.member.TokensPending, DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
 		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, Usage: n.member.Usage.Writes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),

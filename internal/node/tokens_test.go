@@ -84,7 +84,7 @@ func TestTokenRevokedWhileANodeIsDown(t *testing.T) {
 	response, err := http.DefaultClient.Do(read)
 	check(t, err)
 	response.Body.Close()
-	if response.StatusCode != http.StatusUnauthorized {
+	if response.StatusCode != http.StatusServiceUnavailable { // a rejection would make all clients log in
 		t.Errorf("a read with the revoked token, without a quorum: %s", response.Status)
 	}
 
