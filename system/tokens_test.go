@@ -1,6 +1,7 @@
 package system
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -25,12 +26,7 @@ func TestStoredTokensStayRevoked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t)
 			s.apply(kindBootstrap, cluster(10))
-			s.mustChange(
-				&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: auth.Root}},
-				&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root}},
-				&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "u"}},
-				&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}},
-			)
+			s.mustChange(enableAuth()...)
 			s.m.Tokens().Open(time.Hour)
 			s.result(kindStoredLogin, storedLogin{User: "u", Digest: logins.Digest("a")})
 			s.result(kindStoredLogin, storedLogin{User: auth.Root, Digest: logins.Digest("b")})
@@ -47,5 +43,35 @@ func TestStoredTokensStayRevoked(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Older nodes cannot apply a stored login, and their log reveals the token.
+func TestTokensAreStoredOnlyFromTheirVersion(t *testing.T) {
+	for version, want := range map[uint32]bool{storesTokens - 1: false, storesTokens: true} {
+		c, made := startOracle(t, func(string) {}), cluster(10)
+		made.Cluster.Version = version
+		_, err := c.propose(t.Context(), kindBootstrap, made)
+		for _, r := range enableAuth() {
+			err = errors.Join(err, c.ChangeUsers(t.Context(), r))
+		}
+		token, loginErr := c.Login(t.Context(), "u", "secret")
+		if err = errors.Join(err, loginErr); err != nil {
+			t.Fatal(err)
+		}
+		c.machine.Tokens().Open(time.Hour)
+		if _, stored := c.machine.Tokens().Use(token); stored != want || token != "secret.1" {
+			t.Errorf("version %d: token %q, stored: %v", version, token, stored)
+		}
+	}
+}
+
+// enableAuth returns the requests that add root and the user u, and enable auth.
+func enableAuth() []*pb.InternalRaftRequest {
+	return []*pb.InternalRaftRequest{
+		{AuthUserAdd: &pb.AuthUserAddRequest{Name: auth.Root}},
+		{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root}},
+		{AuthUserAdd: &pb.AuthUserAddRequest{Name: "u"}},
+		{AuthEnable: &pb.AuthEnableRequest{}},
 	}
 }
