@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -308,6 +309,25 @@ func TestLearner(t *testing.T) {
 	c.stop(m)
 	c.start(m)
 	c.put("z", "2")
+}
+
+func TestLearnerReadsSeveralShardsWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--initial-splits", "m")
+	c.start(c.machines...)
+	m, _ := c.add("learner", true)
+	c.start(m)
+	c.put("a", "1")
+	// An unused revision leaves a gap, which only a leader can resolve.
+	_, err := c.machines[0].node.cluster.Ask(t.Context(), 1, raft.Leading{})
+	check(t, err)
+	_, err = m.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z")})
+	check(t, err)
+	c.machines[0].node.mesh.Close() // before the other shard resolves the gap
+	resp, err := m.node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Serializable: true})
+	if err != nil || resp.Count == 0 {
+		t.Errorf("read %v, %v", resp, err)
+	}
 }
 
 // Who can't join is told why, and changes that leave too few are refused.

@@ -3,7 +3,6 @@ package raft
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -57,10 +56,10 @@ func (r *Replica) campaign(known Leader, lost uint64) {
 type inbox struct {
 	config.TransportFactory
 
-	// followers, probes and standby observe the incoming messages.
+	// followers, probes and standbys observe the incoming messages.
 	followers followers
 	probes    probes
-	standby   atomic.Pointer[standby]
+	standbys  standbys
 	// empty maps shard IDs to the replicas that have joined an existing shard and may have no state yet.
 	empty sync.Map
 	// receive handles an incoming snapshot chunk. After the last one it passes the snapshot's receipt to dragonboat's
@@ -81,9 +80,7 @@ func (b *inbox) Create(c config.NodeHostConfig, h raftio.MessageHandler, chunk r
 	heard := func(batch raftpb.MessageBatch) {
 		b.followers.note(&batch)
 		b.probes.note(batch.Requests)
-		if s := b.standby.Load(); s != nil {
-			s.note(batch.Requests)
-		}
+		b.standbys.note(batch.Requests)
 		batch.Requests = withoutStaleHeartbeats(slices.DeleteFunc(batch.Requests, b.bypassesSnapshot))
 		h(batch)
 	}

@@ -61,7 +61,7 @@ type HostConfig struct {
 	// StateDir is the directory of DB, in which received snapshots wait to be loaded. A host that
 	// need not survive a crash may leave it empty to use TempDir.
 	StateDir string
-	// Budget bounds the space of received snapshots; nil is no bound.
+	// Budget bounds the space of received snapshots and of the log kept for followers; nil is no bound.
 	Budget *diskspace.Budget
 	// MarkJournal durably marks the data directory as one that may hold a journal (docs/design/journal.md). It must
 	// succeed before a journal record is stored, and is called repeatedly and concurrently. If it is nil, the host's
@@ -341,6 +341,10 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
 	}
+	first, err := h.bootstrapOf(c.ShardID, c.ReplicaID, c.Members)
+	if err != nil {
+		return nil, fmt.Errorf("start shard %d: %w", c.ShardID, err)
+	}
 	loaded, err := h.checkReplica(r)
 	if err == nil {
 		err = r.intake.files.removeExcept(r.intake.recorded)
@@ -360,10 +364,8 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 		r.leaderUpdated(early)
 	}
 	r.wg.Go(r.leadAlone)
-	if c.Demotable {
-		s := &standby{r: r, demoted: make(chan struct{}, 1)}
-		h.inbox.standby.Store(s)
-		r.wg.Go(s.run)
+	if c.Demotable || first.joined {
+		h.inbox.standbys.start(r, c.Demotable)
 	}
 	return r, nil
 }

@@ -17,10 +17,11 @@ const (
 	forgetAfterTicks        = 2 * standbyTicksPerElection
 )
 
-// standby restarts a demoted replica when messages address it by a later Raft ID. It also detects a silent leader,
-// because dragonboat's non-voting replicas have no election timer.
+// standby runs beside a replica that may lack a vote. It detects a silent leader, because dragonboat's non-voting replicas
+// have no election timer. It also restarts a demotable replica when messages address it by a later Raft ID.
 type standby struct {
-	r *Replica
+	r         *Replica
+	demotable bool
 	// demoted signals that a message has addressed the replica by a higher Raft ID than before. It has capacity 1.
 	demoted chan struct{}
 	// silent counts the ticks since the leader's last message. forgotten is the leader that was reported as lost for being silent.
@@ -35,24 +36,42 @@ type standby struct {
 	heard uint64
 }
 
-// note records the leader's activity, and the highest Raft ID by which incoming messages address the replica.
-func (s *standby) note(messages []raftpb.Message) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// standbys holds a host's standbys by shard ID.
+type standbys struct{ byShard sync.Map }
+
+// start runs a standby until its replica closes.
+func (all *standbys) start(r *Replica, demotable bool) {
+	s := &standby{r: r, demotable: demotable, demoted: make(chan struct{}, 1)}
+	all.byShard.Store(r.shardID, s)
+	r.wg.Go(func() {
+		defer all.byShard.CompareAndDelete(r.shardID, s)
+		s.run()
+	})
+}
+
+// note passes incoming messages to the standbys that they address.
+func (all *standbys) note(messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
-		if m.ShardID != s.r.shardID || replicaOf(m.To) != s.r.replicaID {
-			continue
+		found, _ := all.byShard.Load(m.ShardID)
+		if s, ok := found.(*standby); ok && replicaOf(m.To) == s.r.replicaID {
+			s.note(m)
 		}
-		if m.Type == raftpb.Heartbeat || m.Type == raftpb.Replicate || m.Type == raftpb.ReadIndexResp {
-			s.heard = max(s.heard, m.Term)
-		}
-		if m.To > s.addressed {
-			s.addressed = m.To
-			select {
-			case s.demoted <- struct{}{}:
-			default:
-			}
+	}
+}
+
+// note records the leader's activity, and the highest Raft ID by which incoming messages address the replica.
+func (s *standby) note(m *raftpb.Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if m.Type == raftpb.Heartbeat || m.Type == raftpb.Replicate || m.Type == raftpb.ReadIndexResp {
+		s.heard = max(s.heard, m.Term)
+	}
+	if s.demotable && m.To > s.addressed {
+		s.addressed = m.To
+		select {
+		case s.demoted <- struct{}{}:
+		default:
 		}
 	}
 }
@@ -91,9 +110,8 @@ func (s *standby) watchLeader() {
 		r.report(s.forgotten)
 		s.forgotten = Leader{}
 	}
-	// Only a non-voter counts silence. Check by Raft ID: a demoted replica's old ID stays a voter until the demotion applies.
-	_, voters := r.raftVoters()
-	if s.silent++; heard || voters[r.raftID.Load()] != "" {
+	s.silent++
+	if heard || s.votes() {
 		s.silent = 0
 	}
 	if s.silent >= pollAfterTicks {
@@ -106,6 +124,12 @@ func (s *standby) watchLeader() {
 		}
 		r.report(Leader{Term: known.Term})
 	}
+}
+
+// votes checks by Raft ID, because a demoted replica's old ID stays a voter until the demotion applies.
+func (s *standby) votes() bool {
+	_, voters := s.r.raftVoters()
+	return voters[s.r.raftID.Load()] != ""
 }
 
 // report queues a leader report as if it came from dragonboat.
