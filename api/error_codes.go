@@ -77,7 +77,7 @@ func (r rejectionError) Error() string { return r.text }
 
 // errorOf builds every error body. err is a gRPC status or a rejectionError.
 func errorOf(err error) errorJSON {
-	return errorJSON{Error: text(err), Code: errorCodeOf(err), Field: fieldOf(err), Deadlock: deadlockJSONOf(detailOf[*latchkeyv1.Deadlock](err))}
+	return errorJSON{Error: explained(err), Code: errorCodeOf(err), Field: fieldOf(err), Deadlock: deadlockJSONOf(detailOf[*latchkeyv1.Deadlock](err))}
 }
 
 func errorCodeOf(err error) errorCode {

@@ -131,7 +131,7 @@ var sentinels = []struct{ is, wire error }{
 	{auth.ErrOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrOutdated, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrSeveralShards, errSeveralShards},
-	{router.ErrNoSpace, errNoSpace},
+	{router.ErrNoSpace, diskFullError{}},
 	{router.ErrShardDown, status.Error(codes.Unavailable,
 		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
 	// The code is not Unavailable, because clientv3 would then retry the Snapshot call silently and forever.
@@ -219,9 +219,37 @@ func lockStatus(err error) error {
 		return wrongField(wrong)
 	case errors.Is(err, errLeaseNotFound):
 		return errNoSession
+	case errors.Is(err, router.ErrNoSpace):
+		return errDiskFull
 	default:
 		return toStatus(err)
 	}
+}
+
+// diskFullError is etcd's errNoSpace on the wire. It keeps its cause, so that lockStatus can tell a full disk from the quota.
+type diskFullError struct{}
+
+// Error returns etcd's text.
+func (diskFullError) Error() string { return errNoSpace.Error() }
+
+// GRPCStatus returns etcd's status.
+func (diskFullError) GRPCStatus() *status.Status { return status.Convert(errNoSpace) }
+
+// Unwrap returns etcd's error and the cause.
+func (diskFullError) Unwrap() []error { return []error{errNoSpace, router.ErrNoSpace} }
+
+// errDiskFull is the Locks service's form of diskFullError. Only its details name the disk, because released Go clients
+// recognize the error by its exact message.
+var errDiskFull = withDetails(status.Convert(errNoSpace), &errdetails.LocalizedMessage{
+	Locale: "en", Message: "a disk is nearly full; free or add space on the nodes that 'latchkey check' names",
+})
+
+// explained returns the message of an error, followed by the explanation in its details if it has one.
+func explained(err error) string {
+	if detail := detailOf[*errdetails.LocalizedMessage](err); detail != nil {
+		return text(err) + ": " + detail.GetMessage()
+	}
+	return text(err)
 }
 
 // wrongField returns the error for a request with an invalid field.

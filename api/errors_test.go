@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -176,5 +178,22 @@ func TestToStatusContext(t *testing.T) {
 	stop()
 	if got := status.FromContextError(endOf(ctx)).Code(); got != codes.Canceled {
 		t.Errorf("end of a cancelled context has code %v", got)
+	}
+}
+
+func TestOnlyTheLockAPINamesAFullDisk(t *testing.T) {
+	etcd := toStatus(router.ErrNoSpace)
+	if sent := status.Convert(etcd).Err(); !errors.Is(sent, errNoSpace) {
+		t.Errorf("etcd's calls return %v", sent)
+	}
+	locks := lockStatus(etcd)
+	if !errors.Is(rpctypes.Error(locks), rpctypes.ErrNoSpace) {
+		t.Errorf("Go clients do not recognize %v", locks)
+	}
+	if body := errorOf(lockStatus(locks)); body.Code != "no_space" || !strings.Contains(body.Error, "disk") {
+		t.Errorf("a full disk: %+v", body)
+	}
+	if body := errorOf(lockStatus(errNoSpace)); body.Error != text(errNoSpace) {
+		t.Errorf("the quota: %+v", body)
 	}
 }

@@ -48,7 +48,7 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 			return nil, err
 		}
 		if cost > 0 && s.admit.outOfSpace != nil && s.admit.outOfSpace(r.GetID()) {
-			return nil, errNoSpace
+			return nil, diskFullError{}
 		}
 		if r.GetTTL() > maxLeaseTTL {
 			return nil, errLeaseTTLTooLarge

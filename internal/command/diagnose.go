@@ -22,10 +22,13 @@ const diagnosisTime = time.Second
 type connectionKey struct{}
 
 // diagnose explains a command's timeout with the latest refusal, and errNoAnswer also with a line on each endpoint. It needs no login, so it
-// works without a quorum. For a listError, it returns the items.
+// works without a quorum. For a listError, it returns the items, and for a lack of space the possible causes.
 func diagnose(ctx context.Context, failure error) []string {
 	if list, ok := errors.AsType[*listError](failure); ok {
 		return list.items
+	}
+	if strings.HasSuffix(failure.Error(), rpctypes.ErrNoSpace.Error()) {
+		return []string{"a disk is nearly full, or the store has reached its quota; run 'latchkey check' to see which"}
 	}
 	silent := errors.Is(failure, errNoAnswer)
 	if !silent && !errors.Is(failure, errNotInTime) {

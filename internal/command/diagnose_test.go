@@ -50,3 +50,11 @@ func TestRemovalNamesTheQuorumBeforeTheFactor(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestLackOfSpaceIsExplained(t *testing.T) {
+	for _, err := range []error{rpctypes.ErrNoSpace, rpctypes.ErrGRPCNoSpace} {
+		if lines := diagnose(t.Context(), err); len(lines) != 1 || !strings.Contains(lines[0], "disk") {
+			t.Errorf("%v: %q", err, lines)
+		}
+	}
+}
