@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
@@ -13,17 +14,19 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// spaceRounds is how often per election timeout a spaceWatch acts. It counts rounds instead of reading the clock, so that
+// spaceRounds is how often per election timeout a replicaWatch acts. It counts rounds instead of reading the clock, so that
 // a suspended process draws no conclusion from old reports.
 const spaceRounds = 8
 
-// spaceWatch pauses a node's data replicas while its disk is full.
-// See docs/design/full-disks.md.
-type spaceWatch struct {
+// replicaWatch pauses a node's data replicas while its disk space is exhausted (docs/design/full-disks.md), and withdraws
+// those that are paused or stuck.
+type replicaWatch struct {
 	*service
 	level diskspace.Level
 	// withdrawals are the replicas that are out of the layout, by shard ID.
 	withdrawals map[uint64]*withdrawal
+	// lags track the progress of the other replicas, by shard ID.
+	lags map[uint64]lag
 	// withdrawn and paused are the sets that are in effect.
 	withdrawn, paused map[uint64]bool
 }
@@ -43,16 +46,21 @@ func (s *service) space() diskspace.Level {
 	if !s.node.Cluster.State().ReportsSpace() {
 		return diskspace.Enough
 	}
-	return s.c.Space()
+	return min(s.c.Space(), diskspace.Full)
 }
 
-// WatchSpace starts a spaceWatch.
+// exhausted reports whether the node should pause the replicas that their shards can spare.
+func (s *service) exhausted() bool {
+	return s.c.Space() == diskspace.Exhausted && s.node.Cluster.State().ReportsSpace()
+}
+
+// WatchSpace starts a replicaWatch.
 func (s *service) WatchSpace(ctx context.Context) {
-	w := &spaceWatch{service: s, level: s.space(), withdrawals: make(map[uint64]*withdrawal)}
+	w := &replicaWatch{service: s, level: s.space(), withdrawals: make(map[uint64]*withdrawal), lags: make(map[uint64]lag)}
 	state := s.node.Cluster.State()
 	for id := range state.Shards {
 		// There are no reports yet, and catching up until the first one could take the last free bytes.
-		if w.level == diskspace.Full && w.stores(state, id) && quorum(state.Holders(id), func(node uint64) bool { return node != s.c.Self }) {
+		if w.exhausted() && w.stores(state, id) && quorum(state.Holders(id), func(node uint64) bool { return node != s.c.Self }) {
 			w.withdrawals[id] = &withdrawal{paused: true}
 		}
 	}
@@ -60,31 +68,33 @@ func (s *service) WatchSpace(ctx context.Context) {
 	s.c.Go(func() { periodic.Run(ctx, s.c.Election/spaceRounds, w.round) })
 }
 
-func (w *spaceWatch) round() {
+func (w *replicaWatch) round() {
 	if level := w.space(); level != w.level {
 		w.level = level
 		w.reportNow()
 	}
-	if w.level != diskspace.Full && len(w.withdrawals) == 0 {
-		return
-	}
 	state := w.node.Cluster.State()
 	maps.DeleteFunc(w.withdrawals, func(id uint64, _ *withdrawal) bool { return !w.stores(state, id) })
+	maps.DeleteFunc(w.lags, func(id uint64, _ lag) bool { return !w.stores(state, id) })
 	for id, d := range w.replicas.Running() {
-		if w.stores(state, id) {
+		if !w.stores(state, id) {
+			continue
+		}
+		if w.exhausted() || w.withdrawals[id] != nil {
 			w.advance(d.Replica(), state.Holders(id))
 		}
+		w.withdrawIfStuck(state, d.Replica())
 	}
 	w.apply()
 }
 
-func (w *spaceWatch) stores(state *system.State, shardID uint64) bool {
+func (w *replicaWatch) stores(state *system.State, shardID uint64) bool {
 	return state.Active(shardID) && state.ReplicaOf(shardID, w.c.Self) != 0
 }
 
 // advance takes one round's step for a replica.
-func (w *spaceWatch) advance(r *raft.Replica, voters []uint64) {
-	id, leader, full := r.ShardID(), r.Leader(), w.level == diskspace.Full
+func (w *replicaWatch) advance(r *raft.Replica, voters []uint64) {
+	id, leader, full := r.ShardID(), r.Leader(), w.exhausted()
 	report, _ := w.c.Board.Shard(id)
 	spared := func(follows func(node uint64) bool) bool {
 		return report.Recent() && quorum(voters, func(node uint64) bool { return follows(node) && w.hasRoom(node) })
@@ -101,7 +111,9 @@ func (w *spaceWatch) advance(r *raft.Replica, voters []uint64) {
 			*x = withdrawal{}
 		}
 	case !full || !spared(report.Healthy):
-		if r.Applied() >= report.Applied {
+		// A replica that is behind also returns if no other node is known to serve the shard.
+		servedElsewhere := report.Recent() || w.reaches(report.Node)
+		if !r.AwaitsSnapshot() && (r.Applied() >= report.Applied || !servedElsewhere) {
 			delete(w.withdrawals, id)
 		}
 	case x == nil || x.leader != leader:
@@ -114,21 +126,23 @@ func (w *spaceWatch) advance(r *raft.Replica, voters []uint64) {
 
 // patience returns for how many rounds a shard must need a paused replica. After a start or a partition, the leader's
 // next report may still show that it does not.
-func (w *spaceWatch) patience(report *reports.Shard) int {
+func (w *replicaWatch) patience(report *reports.Shard) int {
 	if report.Recent() {
 		return spaceRounds / 2
 	}
-	return spaceRounds + int(reports.Interval*spaceRounds/w.c.Election)
+	return spaceRounds + w.roundsIn(reports.Interval)
 }
 
+func (w *replicaWatch) roundsIn(d time.Duration) int { return int(d * spaceRounds / w.c.Election) }
+
 // reaches reports whether a node is this one or responds.
-func (w *spaceWatch) reaches(node uint64) bool {
+func (w *replicaWatch) reaches(node uint64) bool {
 	_, ok := w.node.RoundTrip(node)
 	return node == w.c.Self || ok
 }
 
 // hasRoom reports whether a peer responds and is not known to be full.
-func (w *spaceWatch) hasRoom(node uint64) bool {
+func (w *replicaWatch) hasRoom(node uint64) bool {
 	return node != w.c.Self && w.reaches(node) && w.c.Board.Condition(node).Space != diskspace.Full
 }
 
@@ -143,7 +157,7 @@ func quorum(voters []uint64, counts func(node uint64) bool) bool {
 }
 
 // apply puts the withdrawals into effect.
-func (w *spaceWatch) apply() {
+func (w *replicaWatch) apply() {
 	withdrawn, paused := make(map[uint64]bool), make(map[uint64]bool)
 	for id, x := range w.withdrawals {
 		if withdrawn[id] = true; x.paused {

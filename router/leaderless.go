@@ -77,13 +77,17 @@ func (r *Router) mayHaveLeader(d dataShard) bool {
 // AwaitCaughtUp waits until each local replica that has a leader has applied the writes that were acknowledged
 // before the call. A replica that has caught up once is not checked again.
 func (r *Router) AwaitCaughtUp(ctx context.Context) error {
+	return r.awaitCaughtUp(ctx, r.mayHaveLeader)
+}
+
+func (r *Router) awaitCaughtUp(ctx context.Context, led func(dataShard) bool) error {
 	var g errgroup.Group
 	for _, d := range r.routes().local {
 		if d.caughtUp.Load() {
 			continue
 		}
 		g.Go(func() error {
-			return whileLed(ctx, d, r.mayHaveLeader, func(ctx context.Context) error {
+			return whileLed(ctx, d, led, func(ctx context.Context) error {
 				if err := r.confirm(ctx, d); err != nil && !errors.Is(err, shard.ErrFrozen) {
 					return fmt.Errorf("shard %d has not caught up: %w", d.ShardID(), err)
 				}

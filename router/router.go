@@ -165,10 +165,25 @@ func New(c Config) *Router {
 
 // Resume raises the shown revision to at least every revision that this node returned before it restarted. It asks a leader,
 // because the local replicas may be behind: the revision may have come from a remote shard, or from a holder during a bypass.
+// It also waits until each replica with a leader has caught up or is withdrawn, so that no request waits for a stuck one.
 func (r *Router) Resume(ctx context.Context) error {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	if d, err := r.routes().whole(); err == nil && !d.Shape().Ordered {
+	for {
+		rt := r.routes()
+		if err := rt.resume(ctx); err == nil || !rt.outdated() || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// resume is one attempt of Resume. It ends with the layout, because the replica that it waits for may have been withdrawn.
+func (r *routing) resume(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	unlink := context.AfterFunc(r.layout.Current, cancel)
+	defer unlink()
+	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		err := r.confirm(ctx, d)
 		r.Revision()
 		return err
@@ -178,7 +193,10 @@ func (r *Router) Resume(ctx context.Context) error {
 		return err
 	}
 	raiseTo(&r.shown, now.Newest)
-	return nil
+	if err := r.awaitCaughtUp(ctx, hasLeader); r.outdated() {
+		return err
+	}
+	return nil // a shard that does not respond must not keep the node from serving the others
 }
 
 // Close stops the router's background work. It does not close the shards.

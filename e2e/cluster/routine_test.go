@@ -44,7 +44,7 @@ func TestRoutineWorkKeepsLocks(t *testing.T) {
 	c.step("fill a disk", func() {
 		stop := c.lockLoad(c.Nodes[full].Client)
 		defer stop()
-		c.must(c.gear.Disks.Fill(full, 20*harness.MiB))
+		c.must(c.gear.Disks.Fill(full, 7*harness.MiB))
 		c.awaitOutput("under-replicated", "check")
 		c.awaitOutput("the disk of "+c.Nodes[full].Name+" is nearly full", "check")
 		value := make([]byte, harness.MiB)

@@ -186,7 +186,7 @@ func TestCatchUpWaitsForSpace(t *testing.T) {
 		c.stop()
 		c.fill(100)
 		c.fallBehind()
-		c.leaveFree(110)
+		c.leaveFree(90)
 		c.must(c.small.Launch())
 		const line = "not enough disk space for a Raft snapshot"
 		c.until("defer the snapshot", func(context.Context) error {
@@ -201,7 +201,7 @@ func TestCatchUpWaitsForSpace(t *testing.T) {
 		if n := strings.Count(c.small.Log(), line); n > 2*shards {
 			t.Errorf("%d warnings", n)
 		}
-		if needed, err := c.small.Metric(c.bound(), "latchkey_disk_snapshot_needed_bytes"); err != nil || needed < 64*harness.MiB {
+		if needed, err := c.small.Metric(c.bound(), "latchkey_disk_snapshot_needed_bytes"); err != nil || needed < 16*harness.MiB {
 			t.Errorf("%.0f bytes are needed: %v", needed, err)
 		}
 		c.leaveFree(200)

@@ -45,7 +45,7 @@ func TestSustainedLoad(t *testing.T) {
 		var used int64
 		_, err := fmt.Sscan(string(tool(t, "du", "-sB1", r.volume("data-"+podName(i)))), &used)
 		must(t, err)
-		if used > volume/2 { // NOSPACE keeps up to 1 GiB and the size of the shard free
+		if used > volume/2 { // the reserve and the size of the shard should stay free
 			t.Errorf("%s uses %d bytes, more than half of its volume", podName(i), used)
 		}
 	}

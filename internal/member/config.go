@@ -88,7 +88,8 @@ type Config struct {
 
 // Hooks let a simulation observe and script a member. The server sets none.
 type Hooks struct {
-	// ManualLeaders turns off leader balancing and fast failover, and ManualPlacement the placement driver.
+	// ManualLeaders turns off leader balancing, fast failover and routing around slow replicas. ManualPlacement turns off the
+	// placement driver.
 	ManualLeaders, ManualPlacement bool
 	// DirectLinks turns off the relay.
 	DirectLinks bool

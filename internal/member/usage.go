@@ -22,7 +22,7 @@ func (m *Member) startUsage() {
 			return names
 		},
 		Replica: func(id uint64) (usage.Store, bool) {
-			// The layout omits the replicas that are withdrawn for a full disk.
+			// The layout omits the withdrawn replicas.
 			if d := m.Replicas.Layout().Shards[id]; d != nil && d.Shape().HasShape() {
 				return d.Store(), d.Replica().Leader().ReplicaID != 0
 			}

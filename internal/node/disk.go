@@ -32,7 +32,7 @@ func (n *Node) measureSpace(ctx context.Context) {
 		level, u := n.space.Measure()
 		free, size := slog.Uint64("free_bytes", u.AvailBytes), slog.Uint64("size_bytes", u.TotalBytes)
 		if level > was {
-			n.log.Error("the disk is nearly full; free or add space", free, size, slog.Uint64("reserve_bytes", diskspace.Reserve(u.TotalBytes)))
+			n.log.Error("the disk is nearly full; free or add space", free, size, slog.Uint64("reserve_bytes", n.space.Reserve()))
 		} else if level < was && level == diskspace.Enough {
 			n.log.Info("the disk has enough space again", free, size)
 		}
@@ -45,6 +45,7 @@ func (n *Node) measureSpace(ctx context.Context) {
 func (n *Node) newBudget(fs vfs.FS) *diskspace.Budget {
 	return &diskspace.Budget{
 		Usage:   func() (vfs.DiskUsage, error) { return fs.GetDiskUsage(n.dir.State()) },
+		Stored:  n.stateGate.stored,
 		Blocked: n.stateGate.blocked,
 		Unclaimed: func() uint64 {
 			m := n.state.Metrics()
@@ -107,19 +108,17 @@ func (n *Node) defragment(ctx context.Context) error {
 	if err := n.reclaimLogs(ctx); err != nil {
 		return err
 	}
-	stored, rewritten := n.defragmentSizes()
-	claim := n.space.Claim(stored)
+	claim := n.space.Claim(n.space.Reserve() / 2)
 	defer claim.Release()
-	if err := claim.Resize(rewritten); err != nil {
+	if err := claim.Resize(n.defragmentSize()); err != nil {
 		return fmt.Errorf("not enough disk space to defragment: %w; delete keys and compact the history, or add space", err)
 	}
 	return n.state.Compact(ctx, []byte{0}, []byte{0xff}, true)
 }
 
-// defragmentSizes returns the size of the state's tables, and how much Pebble may write before it deletes them.
-func (n *Node) defragmentSizes() (stored, rewritten uint64) {
-	stored = n.state.Metrics().Table.Local.LiveSize
-	return stored, min(stored, uint64(n.router.LocalSize()))
+// defragmentSize returns how much Pebble may write before it deletes the old tables.
+func (n *Node) defragmentSize() uint64 {
+	return min(n.stateGate.stored(), uint64(n.router.LocalSize()))
 }
 
 // measureDisk exports the sizes on disk.
@@ -132,7 +131,7 @@ func (n *Node) measureDisk() {
 		ownGauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
 			func() float64 { return float64(n.space.Temporary()) }),
 		ownGauge("disk_space_level", "0 with enough free disk space, 1 below the reserve, 2 below half of it.",
-			func() float64 { return float64(n.space.Level()) }),
+			func() float64 { return float64(min(n.space.Level(), diskspace.Full)) }),
 		ownGauge("shards_out_of_space", "Shards that reject puts and lease grants because they have no quorum with enough disk space.",
 			func() float64 {
 				shards, _ := n.router.OutOfSpace()

@@ -17,10 +17,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 )
 
-// A single node rejects only the calls that need space, and resumes without an operator.
+// A single node rejects only the calls that need space, and resumes without an operator. Its small store needs only the
+// minimum reserve of the large volume.
 func TestNearlyFullDiskStopsWrites(t *testing.T) {
 	fs := &volumeFS{FS: vfs.NewMem()}
-	fs.free.Store(1 << 29)
+	fs.free.Store(900e6)
 	c := &crashable{t: t, node: startNode(t, fs, raftvfs.NewMem())}
 	defer c.stop()
 	call := func(path, body string) string {
@@ -50,7 +51,7 @@ func TestNearlyFullDiskStopsWrites(t *testing.T) {
 		held := `{"lock_key":"l","client_id":"c",` + regexp.MustCompile(`"fencing_token": *"?\d+"?`).FindString(want(ok, "/api/v1/locks/acquire", acquire))
 		fs.free.Store(free)
 		until(t, "a rejected put", func() bool { return strings.Contains(call("/v3/kv/put", put), refused) })
-		want(refused, "/v3/lease/grant", `{"TTL":5}`)
+		want(refused+`"`, "/v3/lease/grant", `{"TTL":5}`)
 		want(refused, "/v3/lease/grant", `{"TTL":5,"ID":7}`)
 		want("ALARM NOSPACE", "/health", "")
 		want(ok, "/health?exclude=NOSPACE", "")
@@ -58,7 +59,9 @@ func TestNearlyFullDiskStopsWrites(t *testing.T) {
 		want(ok, "/v3/kv/deleterange", put)
 		want(ok, "/api/v1/locks/renew", held+`,"extend_time_ms":90000}`)
 		want(ok, "/api/v1/locks/release", held+"}")
-		want("507", "/api/v1/locks/acquire", acquire)
+		for _, text := range []string{"507", `"no_space"`, refused + ": a disk is nearly full"} {
+			want(text, "/api/v1/locks/acquire", acquire)
+		}
 		fs.free.Store(1 << 29)
 		until(t, "a successful put", func() bool { return strings.Contains(call("/v3/kv/put", put), ok) })
 		want(ok, "/health", "")
@@ -97,7 +100,7 @@ type volumeFS struct {
 }
 
 func (v *volumeFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: v.free.Load()}, nil
+	return vfs.DiskUsage{TotalBytes: 100 << 30, AvailBytes: v.free.Load()}, nil
 }
 
 // Work that would leave less than the reserve is refused, and raises no alarm.
@@ -116,7 +119,7 @@ func TestWorkThatDoesNotFitIsRefused(t *testing.T) {
 	if err := n.member.Resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, control.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {
 		t.Errorf("split: %v", err)
 	}
-	other := n.space.Claim(1 << 30)
+	other := n.space.Claim(0)
 	fs.free.Store(200 << 20)
 	check(t, other.Resize(160<<20))
 	fs.free.Store(165 << 20)

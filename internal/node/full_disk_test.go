@@ -30,7 +30,7 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 	full.setFree(500)
 	c.start(c.machines...)
 	until(t, "the cluster version", func() bool { return full.node.cluster.State().ReportsSpace() })
-	full.setFree(10)
+	full.setFree(5)
 	until(t, "the withdrawal", func() bool { return len(full.node.replicas.Serving()) == 0 })
 	own := full.node.backend(true).Maintenance
 	if err := own.AwaitCaughtUp(t.Context()); !errors.Is(err, errWithdrawn) || own.Status().RaftAppliedIndex == 0 {

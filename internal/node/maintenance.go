@@ -36,7 +36,7 @@ func (m maintenance) ReadOwn(ctx context.Context) error {
 }
 
 // errWithdrawn fails the readiness check, so that Kubernetes evicts no other node while this one cannot complete a quorum.
-var errWithdrawn = errors.New("replicas are paused or catching up because the disk was full")
+var errWithdrawn = errors.New("replicas are catching up, or are paused because the disk is full")
 
 // AwaitCaughtUp waits for this node's replicas that have a leader, including those that the router does not use yet.
 func (m maintenance) AwaitCaughtUp(ctx context.Context) error {
@@ -90,7 +90,7 @@ func (m maintenance) Status() contract.NodeStatus {
 	return status
 }
 
-// ownReplicas returns the data replicas that serve, or would but for a full disk.
+// ownReplicas returns the data replicas that serve or are withdrawn.
 func ownReplicas(local control.Replicas) (own []*raft.Replica) {
 	layout := local.Layout()
 	for id, d := range local.Running() {

@@ -43,7 +43,7 @@ func (n *Node) newMember(o *Options) (err error) {
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
 			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal, MarkJournal: n.dir.MarkJournal,
 		},
-		RaftDir: n.dir.Raft, Defragment: n.defragment, Space: n.space.Level, CheckSpace: func(bytes uint64) error { return n.space.Check(bytes, 0) },
+		RaftDir: n.dir.Raft, Defragment: n.defragment, Space: n.space.Level, CheckSpace: n.space.Check,
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),

@@ -264,7 +264,7 @@ func TestDefragmentNeedsNoRoomForRemoteShards(t *testing.T) {
 		until(t, "the shard's size", func() bool { retained, _ := m.node.router.Sizes(); return retained > 0 })
 		check(t, m.node.state.Flush())
 		holds := len(m.node.replicas.Serving()) > 0
-		if stored, rewritten := m.node.defragmentSizes(); stored == 0 || holds != (rewritten > 0) {
+		if stored, rewritten := m.node.stateGate.stored(), m.node.defragmentSize(); stored == 0 || holds != (rewritten > 0) {
 			t.Errorf("%s (holds the shard: %t) would rewrite %d of %d bytes", m.name, holds, rewritten, stored)
 		}
 	}

@@ -85,7 +85,7 @@ func listedPeers(c *config.Config) []datadir.Member {
 func (n *Node) checkRepairable(o *Options) error {
 	disk, _ := o.StateFS.GetDiskUsage(o.Config.DataDir) // an unknown size is 0
 	// The damaged data stays until the new replicas are complete, and a snapshot is on the disk twice while it loads.
-	switch needed := 2*n.repairs.StateBytes() + diskspace.Reserve(disk.TotalBytes); {
+	switch needed := 2*n.repairs.StateBytes() + diskspace.Reserve(disk.TotalBytes, n.repairs.StateBytes()); {
 	case len(listedPeers(o.Config)) == 0:
 		return errRepairAlone
 	case n.repairs.Recent() >= datadir.MaxRepairs:

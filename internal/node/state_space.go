@@ -50,6 +50,15 @@ func (g *compactionGate) canceledWithin(d time.Duration) bool {
 // blocked reports whether a compaction waits for space. It stays true during the next attempt.
 func (g *compactionGate) blocked() bool { return g.canceledWithin(2 * compactionPause) }
 
+// stored returns the size of the store's tables, or 0 while it opens.
+func (g *compactionGate) stored() uint64 {
+	db := g.db.Load()
+	if db == nil {
+		return 0
+	}
+	return db.Metrics().Table.Local.LiveSize
+}
+
 // ended is Pebble's CompactionEnd event.
 func (g *compactionGate) ended(pebble.CompactionInfo) { g.written.Store(0) }
 
@@ -76,7 +85,7 @@ func (g *compactionGate) admit(size uint64) error {
 		return nil
 	}
 	u, _ := g.GetDiskUsage(g.dir) // an unknown size is 0
-	if u.TotalBytes == 0 || u.AvailBytes >= min(written, diskspace.Reserve(u.TotalBytes)/2) {
+	if u.TotalBytes == 0 || u.AvailBytes >= written || u.AvailBytes >= diskspace.Reserve(u.TotalBytes, g.stored())/2 {
 		return nil
 	}
 	if db := g.db.Load(); db != nil && db.Metrics().Levels[0].Sublevels >= lastSublevel {

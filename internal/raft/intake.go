@@ -12,7 +12,6 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 const (
@@ -39,6 +38,8 @@ type intake struct {
 	// needed is the free space, in bytes, required by the last snapshot that did not fit on disk. neededFor is the applied
 	// index at which the replica no longer needs that snapshot.
 	needed, neededFor atomic.Uint64
+	// offered is the applied index of the last snapshot whose transfer began.
+	offered atomic.Uint64
 
 	// turn is a lock that protects the fields below. It is held during disk writes, which sleep in simulations. So it is a
 	// channel: a goroutine blocked on a mutex would keep fake time from advancing.
@@ -129,10 +130,9 @@ func (in *intake) begin(part raftpb.Chunk) bool {
 	}
 	in.abandon()
 	cfg, prefix := &in.r.host.cfg, in.r.prefix
-	replaced, _ := cfg.DB.EstimateDiskUsage(prefix, keys.PrefixEnd(prefix)) // on error, assume that loading frees no space
 	part.Data = nil
 	t := &transfer{first: part, began: time.Now(), tables: tableWriter{
-		files: in.files, format: cfg.DB.TableFormat(), claim: cfg.Budget.Claim(replaced), receipt: receipt{index: part.Index},
+		files: in.files, format: cfg.DB.TableFormat(), claim: cfg.Budget.Claim(diskspace.SnapshotMargin), receipt: receipt{index: part.Index},
 	}}
 	// If an earlier attempt measured the snapshot, reserve its whole size now, so that competing shards do not each take
 	// part of the free space and all fail.
@@ -141,6 +141,7 @@ func (in *intake) begin(part raftpb.Chunk) bool {
 	}
 	t.start(prefix, cfg.MarkJournal)
 	in.current = t
+	in.offered.Store(part.OnDiskIndex)
 	return true
 }
 
@@ -197,6 +198,12 @@ func (h *Host) NeededBytes() (needed uint64) {
 		}
 	}
 	return needed
+}
+
+// AwaitsSnapshot reports whether the replica has a leader, but lacks the state of a snapshot that it was offered. The
+// snapshot may be in transit, deferred or loading.
+func (r *Replica) AwaitsSnapshot() bool {
+	return r.Applied() < r.intake.offered.Load() && r.Leader().ReplicaID != 0
 }
 
 // limited rate-limits warnings: it returns the real logger once per deferPause, and otherwise a no-op logger.

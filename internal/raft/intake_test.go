@@ -76,7 +76,7 @@ func (w *warnings) Write(line []byte) (int, error) {
 // shortOfSpace gives a node room for the first staged table only, and returns its free space.
 func shortOfSpace(nd *testNode, w *warnings) *atomic.Uint64 {
 	var free atomic.Uint64
-	free.Store(diskspace.Reserve(1<<30) + ballastBytes - 1<<19)
+	free.Store(2*ballastBytes - 1<<20)
 	b := &diskspace.Budget{}
 	b.Usage = func() (pvfs.DiskUsage, error) {
 		return pvfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: free.Load() - b.Temporary()*257/256}, nil // files take whole blocks
@@ -343,12 +343,12 @@ func TestPartsOfSnapshotsWaitForTheStart(t *testing.T) {
 }
 
 func TestDiskFillsDuringTheLastTable(t *testing.T) {
-	free := diskspace.Reserve(1<<30) + 2*ballastBytes
+	free := uint64(2 * ballastBytes)
 	budget := &diskspace.Budget{Usage: func() (pvfs.DiskUsage, error) {
 		defer func() { free = 0 }()
 		return pvfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: free}, nil
 	}}
-	w := tableWriter{files: staging{fs: pvfs.NewMem(), dir: "state"}, claim: budget.Claim(0)}
+	w := tableWriter{files: staging{fs: pvfs.NewMem(), dir: "state"}, claim: budget.Claim(diskspace.SnapshotMargin)}
 	if err := w.finish(w.Set([]byte("k"), nil)); err != nil || !w.measuring || len(stagedFiles(w.files.fs)) > 0 {
 		t.Errorf("the snapshot was kept: %v, %v", stagedFiles(w.files.fs), err)
 	}

@@ -146,10 +146,10 @@ func (d *directory) fill(ctx context.Context, f *os.File, r io.Reader) error {
 	}
 }
 
-// checkSpace keeps twice a node's reserve free, in case a data directory shares the disk.
+// checkSpace keeps twice a node's largest reserve free, in case a data directory shares the disk.
 func (d *directory) checkSpace() error {
 	u, err := d.usage(d.path)
-	if floor := 2 * diskspace.Reserve(u.TotalBytes); err == nil && u.TotalBytes > 0 && u.AvailBytes < floor {
+	if floor := 2 * diskspace.MaxReserve(u.TotalBytes); err == nil && u.TotalBytes > 0 && u.AvailBytes < floor {
 		return fmt.Errorf("the disk of %s has less than %d MiB free; add space or delete old backups", d.path, diskspace.MiB(floor))
 	}
 	return nil

@@ -14,36 +14,29 @@ import (
 const (
 	minReserve = 64 << 20
 	maxReserve = 1 << 30
-	// slack is how much the state may grow on a disk that is short, so that a small shard can always catch up.
-	slack = 1 << 20
+	// lastBytes is the free space below which a volume is Exhausted.
+	lastBytes = 8 << 20
+	// SnapshotMargin is the free space that a received snapshot leaves for the entries that follow it.
+	SnapshotMargin = 2 * lastBytes
 )
 
-// Reserve returns the free space below which a volume of a size is Short.
-func Reserve(size uint64) uint64 { return min(max(size/20, minReserve), maxReserve) }
+// Reserve returns the free space below which a volume is Short, given its size and that of the state on it.
+func Reserve(volume, stored uint64) uint64 {
+	return max(min(volume/20, stored, maxReserve), minReserve)
+}
+
+// MaxReserve returns the reserve of a volume for the largest state.
+func MaxReserve(volume uint64) uint64 { return Reserve(volume, volume) }
 
 // MiB returns a size in mebibytes, rounded up.
 func MiB(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
-
-// limit returns how many of the free bytes work may write if it deletes replaced bytes at its end.
-func limit(free, reserve, replaced uint64) uint64 {
-	return max(min(less(free, reserve/2), less(free+replaced, reserve)), min(free/2, replaced+slack))
-}
-
-// required returns the least free space for which limit allows size.
-func required(size, reserve, replaced uint64) uint64 {
-	free := max(size+reserve/2, less(size+reserve, replaced))
-	if size <= replaced+slack {
-		return min(free, 2*size)
-	}
-	return free
-}
 
 // less subtracts, down to 0.
 func less(a, b uint64) uint64 { return a - min(a, b) }
 
 // ShortError is returned for work that does not fit. Its fields are in bytes.
 type ShortError struct {
-	// Required is the free space that the work needs, including its part of the reserve.
+	// Required is the free space that the work needs, including its margin.
 	Required uint64
 	// Free is the free space that no other work has claimed.
 	Free uint64
@@ -59,6 +52,8 @@ func (e *ShortError) Error() string {
 type Budget struct {
 	// Usage reports the size of the volume and its free space.
 	Usage func() (vfs.DiskUsage, error)
+	// Stored returns the size of the state on the volume; may be nil.
+	Stored func() uint64
 	// Unclaimed returns the size of the temporary files that belong to no claim; may be nil.
 	Unclaimed func() uint64
 	// Blocked, if not nil, reports whether necessary work waits for space. The level is then at least Short.
@@ -69,7 +64,9 @@ type Budget struct {
 	claimed, written uint64
 	// sampled is the size of the temporary files at the last call of Measure, if the disk was low.
 	sampled atomic.Uint64
-	level   atomic.Uint32
+	// level, reserve and spare are the results of that call.
+	level          atomic.Uint32
+	reserve, spare atomic.Uint64
 }
 
 func (b *Budget) usage() (u vfs.DiskUsage, known bool) {
@@ -94,23 +91,33 @@ func (b *Budget) Temporary() uint64 {
 // Low reports whether less than the reserve is free.
 func (b *Budget) Low() bool {
 	u, known := b.usage()
-	return known && u.AvailBytes < Reserve(u.TotalBytes)
+	return known && u.AvailBytes < b.Reserve()
 }
 
-// Check returns a *ShortError unless work fits that writes size bytes and then deletes replaced bytes.
-func (b *Budget) Check(size, replaced uint64) error {
-	c := b.Claim(replaced)
-	defer c.Release()
-	return c.Resize(size)
+// Reserve returns the reserve as of the last Measure.
+func (b *Budget) Reserve() uint64 { return max(b.reserve.Load(), minReserve) }
+
+// Spare returns the free space beyond the reserve as of the last Measure, or 0 if it is unknown.
+func (b *Budget) Spare() uint64 { return b.spare.Load() }
+
+// Check returns a *ShortError unless the state can grow by size bytes without using the reserve.
+func (b *Budget) Check(size uint64) error {
+	u, known := b.usage()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if free, required := less(u.AvailBytes, b.claimed-b.written), size+b.Reserve(); known && free < required {
+		return &ShortError{Required: required, Free: free}
+	}
+	return nil
 }
 
-// Claim returns an empty claim for work that deletes replaced bytes at its end.
-func (b *Budget) Claim(replaced uint64) *Claim { return &Claim{budget: b, replaced: replaced} }
+// Claim returns an empty claim for work that must leave margin bytes free, or half of the free space if that is less.
+func (b *Budget) Claim(margin uint64) *Claim { return &Claim{budget: b, margin: margin} }
 
 // Claim is the space reserved for one piece of work.
 type Claim struct {
-	budget   *Budget
-	replaced uint64
+	budget *Budget
+	margin uint64
 	// size and written are protected by the budget's mu. Invariant: written <= size.
 	size, written uint64
 }
@@ -124,8 +131,8 @@ func (c *Claim) Resize(size uint64) error {
 	size = max(size, c.written)
 	promised := b.claimed - b.written - (c.size - c.written)
 	free := less(min(u.AvailBytes, math.MaxInt64)+c.written, promised)
-	if reserve := Reserve(u.TotalBytes); known && size > limit(free, reserve, c.replaced) {
-		return &ShortError{Required: required(size, reserve, c.replaced), Free: free}
+	if required := size + min(size, c.margin); known && free < required {
+		return &ShortError{Required: required, Free: free}
 	}
 	c.set(size, c.written)
 	return nil
@@ -137,7 +144,7 @@ func (c *Claim) Squeezed() bool {
 	u, known := c.budget.usage()
 	c.budget.mu.Lock()
 	defer c.budget.mu.Unlock()
-	return known && c.written > limit(min(u.AvailBytes, math.MaxInt64)+c.written, Reserve(u.TotalBytes), c.replaced)
+	return known && u.AvailBytes < min(c.written, c.margin)
 }
 
 // Wrote records that the work's files have reached a total size.

@@ -15,20 +15,22 @@ func volume(freeMiB *uint64) *Budget {
 	}}
 }
 
-func TestLimit(t *testing.T) {
-	for name, tc := range map[string]struct{ free, replaced, want uint64 }{
-		"new data leaves the reserve":    {180, 0, 116},
-		"a replacement leaves half":      {180, 200, 148},
-		"growth leaves the reserve":      {180, 10, 126},
-		"a short disk gives half":        {40, 100, 20},
-		"a short disk hardly fills more": {40, 0, 1},
-	} {
-		if got := limit(tc.free*mib, minReserve, tc.replaced*mib); got != tc.want*mib {
-			t.Errorf("%s: %d MiB, want %d", name, got/mib, tc.want)
+func TestSnapshotMayUseTheReserve(t *testing.T) {
+	for free, largest := range map[uint64]uint64{180: 164, 56: 40, 30: 15, 4: 2} {
+		c := volume(&free).Claim(SnapshotMargin)
+		if err := c.Resize(largest * mib); err != nil {
+			t.Errorf("%d of %d MiB: %v", largest, free, err)
 		}
-		size, replaced := tc.want*mib, tc.replaced*mib
-		if free := required(size, minReserve, replaced); limit(free, minReserve, replaced) < size || limit(free-1, minReserve, replaced) >= size {
-			t.Errorf("%s: %d bytes are not the least that suffice", name, free)
+		if short, ok := errors.AsType[*ShortError](c.Resize(largest*mib + 1)); !ok || MiB(short.Required) != free+1 {
+			t.Errorf("over %d of %d MiB: %v", largest, free, short)
+		}
+	}
+}
+
+func TestReserveGrowsWithTheState(t *testing.T) {
+	for stored, want := range map[uint64]uint64{0: 64, 300: 300, 5000: 1024} {
+		if got := Reserve(1<<40, stored*mib); got != want*mib {
+			t.Errorf("%d MiB for a state of %d MiB, want %d", got/mib, stored, want)
 		}
 	}
 }
@@ -44,16 +46,16 @@ func TestClaimsShareTheBudget(t *testing.T) {
 		first.Wrote(written * mib)
 		free = 164 - written
 		var short *ShortError
-		if err := b.Check(41*mib, 0); !errors.As(err, &short) || err.Error() != "it needs 105 MiB, and 104 MiB are free" {
+		if err := b.Check(41 * mib); !errors.As(err, &short) || err.Error() != "it needs 105 MiB, and 104 MiB are free" {
 			t.Errorf("%d MiB written: %v", written, err)
 		}
-		if err := errors.Join(b.Check(40*mib, 0), first.Resize(60*mib)); err != nil {
+		if err := errors.Join(b.Check(40*mib), first.Resize(60*mib)); err != nil {
 			t.Errorf("%d MiB written: %v", written, err)
 		}
 	}
 	first.Release()
 	free = 164
-	if err := b.Check(100*mib, 0); err != nil || b.Temporary() != 0 {
+	if err := b.Check(100 * mib); err != nil || b.Temporary() != 0 {
 		t.Errorf("after the release: %v, %d temporary bytes", err, b.Temporary())
 	}
 }
@@ -78,7 +80,7 @@ func TestVolumeWithoutASizeHasNoLimit(t *testing.T) {
 	if level, _ := b.Measure(); level != Enough || b.Low() {
 		t.Errorf("level: %v, low: %v", level, b.Low())
 	}
-	if err := b.Check(100*mib, 0); err != nil {
+	if err := b.Check(100 * mib); err != nil {
 		t.Error(err)
 	}
 }
@@ -89,7 +91,23 @@ func TestLevelsDoNotFlap(t *testing.T) {
 	for i, step := range []struct {
 		free uint64
 		want Level
-	}{{63, Short}, {71, Short}, {72, Enough}, {64, Enough}, {32, Short}, {31, Full}, {39, Full}, {40, Short}, {33, Short}, {0, Full}, {72, Enough}} {
+	}{
+		{63, Short},
+		{71, Short},
+		{72, Enough},
+		{64, Enough},
+		{32, Short},
+		{31, Full},
+		{39, Full},
+		{40, Short},
+		{33, Short},
+		{8, Full},
+		{7, Exhausted},
+		{11, Exhausted},
+		{12, Full},
+		{0, Exhausted},
+		{72, Enough},
+	} {
 		free = step.free
 		if b.Measure(); b.Level() != step.want {
 			t.Errorf("step %d: level %d with %d MiB", i, b.Level(), free)
@@ -113,7 +131,7 @@ func TestReserveOfAVolume(t *testing.T) {
 		{"no answer", vfs.DiskUsage{}, errors.New("not supported"), false},
 		{"no size", vfs.DiskUsage{}, nil, false},
 	} {
-		b := &Budget{Usage: func() (vfs.DiskUsage, error) { return tc.usage, tc.err }}
+		b := &Budget{Usage: func() (vfs.DiskUsage, error) { return tc.usage, tc.err }, Stored: func() uint64 { return 2 << 30 }}
 		if level, _ := b.Measure(); (level == Short) != tc.want {
 			t.Errorf("%s: level %d", tc.name, level)
 		}

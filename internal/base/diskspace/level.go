@@ -2,7 +2,7 @@ package diskspace
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 
-// Level says how little space a node has left (docs/design/full-disks.md). Nodes exchange the values.
+// Level says how little space a node has left (docs/design/full-disks.md). Nodes exchange the values up to Full.
 type Level uint32
 
 const (
@@ -12,13 +12,16 @@ const (
 	Short
 	// Full means that it has used half of the reserve, or three quarters with its temporary files.
 	Full
+	// Exhausted means that only the last few MiB are free.
+	Exhausted
 )
 
 // Level returns the result of the last Measure.
 func (b *Budget) Level() Level { return Level(b.level.Load()) }
 
-// Measure updates the level. A level ends an eighth of the reserve above its threshold. Calls must not overlap.
+// Measure updates the reserve and the level. A level ends slightly above its threshold. Calls must not overlap.
 func (b *Budget) Measure() (Level, vfs.DiskUsage) {
+	b.measureReserve()
 	was, level := b.Level(), Enough
 	if b.Blocked != nil && b.Blocked() {
 		level = Short
@@ -31,13 +34,29 @@ func (b *Budget) Measure() (Level, vfs.DiskUsage) {
 	before := b.Temporary()
 	before = max(before, b.sampled.Swap(before))
 	u, known := b.usage()
-	temporary, reserve := max(before, b.Temporary()), Reserve(u.TotalBytes)
+	temporary, reserve := max(before, b.Temporary()), b.Reserve()
 	if known {
 		level = max(level, levelOf(u.AvailBytes, temporary, reserve), min(was, levelOf(less(u.AvailBytes, reserve/8), temporary, reserve)))
+		if exhausted(u.AvailBytes, temporary) || was == Exhausted && exhausted(less(u.AvailBytes, lastBytes/2), temporary) {
+			level = Exhausted
+		}
 	}
 	b.level.Store(uint32(level))
 	return level, u
 }
+
+func (b *Budget) measureReserve() {
+	u, known := b.usage()
+	if !known {
+		return
+	}
+	if b.Stored != nil {
+		b.reserve.Store(Reserve(u.TotalBytes, b.Stored()))
+	}
+	b.spare.Store(less(u.AvailBytes, b.Reserve()))
+}
+
+func exhausted(free, temporary uint64) bool { return free+temporary < lastBytes || free < lastBytes/2 }
 
 func levelOf(free, temporary, reserve uint64) Level {
 	switch {

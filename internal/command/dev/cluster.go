@@ -80,7 +80,7 @@ func (c *cluster) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer c.background.Wait()
 	defer cancel()
-	if err := c.say("Starting a local cluster in %s%s", c.dir.path, c.dir.spaceWarning()); err != nil {
+	if err := c.say("Starting a local cluster in %s", c.dir.path); err != nil {
 		return err
 	}
 	for _, n := range c.nodes {

@@ -10,10 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
-
-	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 const (
@@ -111,17 +108,6 @@ func (d *directory) loadLayout(ctx context.Context, c Config) error {
 		return fmt.Errorf("%w; an existing cluster cannot change its --port, so free the port or pass another --dir", err)
 	}
 	return nil
-}
-
-// spaceWarning returns a line, after a line break, if the volume is too full for the nodes to accept writes.
-func (d *directory) spaceWarning() string {
-	usage, err := vfs.Default.GetDiskUsage(d.path)
-	reserve := diskspace.Reserve(usage.TotalBytes)
-	if err != nil || usage.TotalBytes == 0 || usage.AvailBytes >= reserve {
-		return ""
-	}
-	return fmt.Sprintf("\nWarning: the nodes reject writes until this volume has %d MiB free; free some space, or pass a --dir on another volume",
-		diskspace.MiB(reserve))
 }
 
 func (d *directory) temporary() bool { return d.lock == nil }

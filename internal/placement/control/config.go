@@ -40,7 +40,8 @@ type Config struct {
 	ReshardSpacing time.Duration
 	CheckSpace     func(bytes uint64) error
 	ReshardStep    func(ctx context.Context, at string)
-	// ManualLeaders turns off leader balancing and fast failover, and ManualPlacement the placement driver.
+	// ManualLeaders turns off leader balancing, fast failover and routing around slow replicas. ManualPlacement turns off the
+	// placement driver.
 	ManualLeaders, ManualPlacement bool
 
 	// Go runs a background task. The member waits for these tasks before it calls Service.Close.

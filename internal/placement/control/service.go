@@ -19,7 +19,8 @@ import (
 type Service interface {
 	// Open returns the set of data replicas, which then owns n.DataHost. The caller starts and closes the set.
 	Open(n Node) ReplicaSet
-	// WatchSpace protects a full disk until ctx ends. The replicas must not have been started, so that they can start paused.
+	// WatchSpace protects a full disk and withdraws stuck replicas until ctx ends.
+	// The replicas must not have been started, so that they can start paused.
 	WatchSpace(ctx context.Context)
 	// StartDrivers starts resharding, the reports and the placement driver. The replicas must have been started.
 	// The Driver is nil with Config.ManualPlacement.

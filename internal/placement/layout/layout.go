@@ -20,7 +20,7 @@ type Layout struct {
 	Shards map[uint64]*shard.Data
 	// Bypassed are the shards whose local replicas this node's own clients should not wait for.
 	Bypassed map[uint64]bool
-	// Withdrawn are the shards whose local replicas are missing from Shards because of a full disk.
+	// Withdrawn are the shards whose local replicas are missing from Shards because they are paused or stuck.
 	Withdrawn map[uint64]bool
 	// Current ends when the node has a newer layout.
 	Current context.Context //nolint:containedctx // its lifetime is the layout's

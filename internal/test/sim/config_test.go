@@ -60,7 +60,7 @@ func (p *process) config() member.Config {
 		Storage: raft.HostConfig{
 			MarkJournal: func() error { return nil },
 
-			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft,
+			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft, Budget: &diskspace.Budget{Usage: n.diskUsage},
 			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,
 			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) }, BeforeSync: p.awaitDisk,
 		},

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
@@ -41,6 +43,14 @@ func (ch chaos) slowDisks(w *workload, rnd *rand.Rand) {
 	})
 }
 
+func (n *node) diskUsage() (vfs.DiskUsage, error) {
+	free := n.freeBytes.Load()
+	if free == 0 {
+		return vfs.DiskUsage{}, vfs.ErrUnsupported
+	}
+	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: free}, nil
+}
+
 // setSpace sets the free space of some nodes. It survives restarts.
 func (c *cluster) setSpace(level diskspace.Level, ids ...uint64) {
 	for _, id := range ids {
@@ -69,12 +79,12 @@ func (c *cluster) free(node uint64) {
 func (ch chaos) fillDisks(w *workload, rnd *rand.Rand) {
 	every(rnd, ch.fills, w.stop, func() {
 		n := w.c.nodes[rnd.IntN(nodes)]
-		w.c.setSpace(diskspace.Full, n.id)
+		w.c.setSpace(diskspace.Exhausted, n.id)
 		time.Sleep(time.Duration(20+rnd.IntN(80)) * tick)
 		if p := n.running(); p != nil {
 			w.tb.Logf("node %d has withdrawn %d replicas", n.id, len(p.local.Layout().Withdrawn))
 		}
-		w.c.setSpace(diskspace.Level(rnd.Uint32N(3)), 1+rnd.Uint64N(nodes))
+		w.c.setSpace(diskspace.Level(rnd.Uint32N(4)), 1+rnd.Uint64N(nodes))
 		time.Sleep(time.Duration(rnd.IntN(20)) * tick)
 		w.c.setSpace(diskspace.Enough, 1, 2, 3)
 	})

@@ -46,7 +46,7 @@ func (p *process) wantNoSpace(key string) {
 func TestFullDiskFailsNoCall(t *testing.T) {
 	for _, splits := range [][]string{nil, fourShards} {
 		withDisks(t, options{splits: splits}, func(c *cluster) {
-			c.loadDisks(15*time.Second, func() { c.setSpace(diskspace.Full, 1) })
+			c.loadDisks(15*time.Second, func() { c.setSpace(diskspace.Exhausted, 1) })
 			if led := c.leaderships(); led[1] > 0 {
 				c.tb.Errorf("leaderships: %v", led)
 			}
@@ -76,7 +76,7 @@ func TestShortNodeStopsLeadingAndKeepsReplicating(t *testing.T) {
 }
 
 func TestShortMajorityRejectsPutsUntilSpaceReturns(t *testing.T) {
-	for _, level := range []diskspace.Level{diskspace.Short, diskspace.Full} {
+	for _, level := range []diskspace.Level{diskspace.Short, diskspace.Full, diskspace.Exhausted} {
 		for _, short := range [][]uint64{{1, 2}, {1, 2, 3}} {
 			withDisks(t, options{splits: fourShards}, func(c *cluster) {
 				id := c.leaseAt(shardA)
@@ -99,7 +99,7 @@ func TestShortMajorityRejectsPutsUntilSpaceReturns(t *testing.T) {
 func TestPausedReplicaResumesForAQuorum(t *testing.T) {
 	for failed := uint64(1); failed <= 2; failed++ {
 		withDisks(t, options{}, func(c *cluster) {
-			c.fill(diskspace.Full, 3)
+			c.fill(diskspace.Exhausted, 3)
 			c.wantPaused(3, "a")
 			p, id := c.node(3), c.leaseAt(shardA)
 			p.grant(c.tb, id, 5)
@@ -122,7 +122,7 @@ func TestPausedReplicaResumesForAQuorum(t *testing.T) {
 
 func TestPausedReplicaStaysPausedOverAPartition(t *testing.T) {
 	withDisks(t, options{}, func(c *cluster) {
-		c.fill(diskspace.Full, 3)
+		c.fill(diskspace.Exhausted, 3)
 		rev := c.node(1).put(c.tb, "a", "")
 		for _, length := range []time.Duration{2 * time.Second, 8 * time.Second} {
 			c.net.sever(around(3)...)
@@ -145,7 +145,7 @@ func TestNodeStartsWithAFullDisk(t *testing.T) {
 		c.cutPower(3)
 		c.splitB().commits()
 		rev := c.node(1).put(t, "a", "")
-		c.setSpace(diskspace.Full, 3)
+		c.setSpace(diskspace.Exhausted, 3)
 		if err := c.nodes[2].restart(c.ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -185,7 +185,7 @@ func TestFullDisksWithAFactor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, options{seed: testenv.Seed(t), splits: []string{"b"}, snapshotEntries: never, tick: 50 * time.Millisecond, members: 6, factor: 3})
 		defer c.close()
-		c.fill(diskspace.Full, 1, 2, 4)
+		c.fill(diskspace.Exhausted, 1, 2, 4)
 		p := c.node(3)
 		p.wantNoSpace("a")
 		c.wantPaused(4, "b")
@@ -217,7 +217,7 @@ func TestRandomFullDisks(t *testing.T) {
 // The replica returns to the layout on an old report, without a write that its node has acknowledged.
 func TestReadAfterAFullDiskDoesNotGoBack(t *testing.T) {
 	withDisks(t, options{}, func(c *cluster) {
-		c.fill(diskspace.Full, 3)
+		c.fill(diskspace.Exhausted, 3)
 		p := c.node(3)
 		p.read(c.tb, "a", "")
 		c.eventually("a report", func() bool { return time.Since(p.member.Board.Heard(1)) < 10*time.Millisecond })

@@ -12,7 +12,7 @@ import (
 
 func TestUsageThroughANodeWithAFullDisk(t *testing.T) {
 	withDisks(t, options{splits: fourShards}, func(c *cluster) {
-		c.fill(diskspace.Full, 1)
+		c.fill(diskspace.Exhausted, 1)
 		time.Sleep(10 * time.Second)
 		c.wantPaused(1, "usage/a")
 		c.wantPaused(1, "usage/a")

@@ -19,8 +19,8 @@ func spaceWarnings(state *system.State, view *planner.Cluster, board *reports.Bo
 		case diskspace.Enough:
 		case diskspace.Short:
 			warnings = append(warnings, view.Name(id)+" is short of disk space, so it avoids leading and gets no new replicas; free or add space")
-		case diskspace.Full:
-			warnings = append(warnings, view.Name(id)+" has a full disk, so it pauses the data replicas that no quorum needs; "+
+		case diskspace.Full, diskspace.Exhausted:
+			warnings = append(warnings, view.Name(id)+" has a full disk, so it may pause the data replicas that no quorum needs; "+
 				"free or add space before you stop another node")
 		}
 	}

@@ -1,0 +1,59 @@
+package placement
+
+import (
+	"log/slog"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+// maxLag is how long a replica may take to apply an index that its leader has reported.
+const maxLag = 2 * reports.Interval
+
+// lag is an index that a leader has reported, and the number of rounds for which the local replica has lacked it.
+type lag struct {
+	index  uint64
+	rounds int
+}
+
+// withdrawIfStuck withdraws a replica that cannot keep up with its leader. See docs/design/availability.md.
+func (w *replicaWatch) withdrawIfStuck(state *system.State, r *raft.Replica) {
+	id := r.ShardID()
+	if w.withdrawals[id] != nil {
+		delete(w.lags, id)
+		return
+	}
+	report, _ := w.c.Board.Shard(id)
+	l := w.lags[id]
+	l.rounds++
+	if r.Applied() >= l.index || !report.Fresh() || !w.reaches(report.Node) {
+		l = lag{index: report.Applied}
+	}
+	w.lags[id] = l
+	if stuck := r.AwaitsSnapshot() || l.rounds > w.roundsIn(maxLag); stuck && w.delaysRequests(state, r) {
+		w.withdrawals[id] = new(withdrawal)
+		w.c.Log.Warn("a replica has fallen behind; other nodes serve its requests until it catches up",
+			slog.Uint64("shard", id), slog.Bool("needs_snapshot", r.AwaitsSnapshot()))
+	}
+}
+
+// delaysRequests reports whether requests wait for a follower, although other nodes could serve them.
+func (w *replicaWatch) delaysRequests(state *system.State, r *raft.Replica) bool {
+	layout := w.replicas.Layout()
+	switch id := r.ShardID(); {
+	case w.c.ManualLeaders, !state.Places(), layout == nil, layout.Bypassed[id], r.Leader().ReplicaID == r.ReplicaID():
+		return false
+	case slices.ContainsFunc(layout.Lacking(), func(id uint64) bool { return !w.missedReshard(state, id) }):
+		return false // a new member serves nothing until it has its data
+	default:
+		// Without a replication factor, the node keeps its old shard map until the new shards have their data.
+		return layout.Shards[id] != nil || !state.Partial()
+	}
+}
+
+// missedReshard reports whether a local replica without data was created by a split or merge.
+func (w *replicaWatch) missedReshard(state *system.State, shardID uint64) bool {
+	return !state.Initial(shardID) && state.Shards[shardID].Born[state.ReplicaOf(shardID, w.c.Self)] != 0
+}
