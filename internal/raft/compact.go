@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -15,7 +16,7 @@ import (
 // A replica compacts its log after a number of applied entries, or when the log that the host's replicas share exceeds a
 // size. It records a snapshot, which for a state on disk is only an index, and drops older entries. The newest stay for slow
 // followers; a follower that needs a dropped entry receives the whole state instead. That follower then needs every entry
-// written during the transfer, so a leader postpones compaction for a responsive follower, up to a second, larger size.
+// written during the transfer, so a leader postpones compaction for a responsive follower, while its disk has room.
 
 const (
 	// A replica compacts its log every snapshotEntries entries, and keeps the last keptEntries applied ones.
@@ -24,8 +25,10 @@ const (
 	// A host's log is compacted when it exceeds maxLogBytes or 1/logShare of the disk, whichever is less. Compaction keeps
 	// a quarter of that size.
 	maxLogBytes, logShare = 128 << 20, 16
-	// A leader postpones compaction for a lagging follower until the log reaches maxKeptBytes or 1/keptShare of the disk.
-	maxKeptBytes, keptShare = 2 << 30, 8
+	// A leader postpones compaction for a lagging follower at most until the log reaches maxKeptBytes.
+	maxKeptBytes = 2 << 30
+	// droppedLogInterval is the least time between a replica's warnings that it has dropped entries that a follower needs.
+	droppedLogInterval = time.Minute
 	// segmentsPerLog sets the size of a log segment file: the log size that triggers compaction, divided by this number.
 	segmentsPerLog = 8
 	// compactTimeout bounds a log compaction, which includes flushing the state.
@@ -39,7 +42,10 @@ const (
 func (r *Replica) maybeCompactLog(retained uint64) {
 	applied := r.Applied()
 	index := r.compactionIndex(applied, retained)
-	if index == 0 || r.slowestFollower() < index && retained < r.host.cfg.keptBytes() {
+	if index != 0 {
+		index = r.keepForFollowers(index, retained)
+	}
+	if index == 0 {
 		return
 	}
 	if applied <= r.snapshotIndex.Load() {
@@ -84,9 +90,42 @@ func (c *HostConfig) logBytes() uint64 {
 	return min(maxLogBytes, cmp.Or(c.DiskBytes/logShare, maxLogBytes))
 }
 
-// keptBytes returns the log size below which a leader postpones compaction for a lagging follower.
-func (c *HostConfig) keptBytes() uint64 {
-	return min(maxKeptBytes, cmp.Or(c.KeptBytes, c.DiskBytes/keptShare, maxKeptBytes))
+// keptBytes returns the log size below which a leader postpones compaction for a lagging follower. That is three quarters
+// of the size at which the log, now of retained bytes, would reach the disk's reserve.
+func (c *HostConfig) keptBytes(retained uint64) uint64 {
+	if c.KeptBytes != 0 || c.DiskBytes == 0 {
+		return cmp.Or(c.KeptBytes, maxKeptBytes)
+	}
+	room := retained + c.Budget.Spare()
+	return min(max(room/4*3, 2*c.logBytes()), maxKeptBytes)
+}
+
+// keepForFollowers lowers the index of a compaction, possibly to 0, if a responsive follower needs the entries and the disk
+// has room for them.
+func (r *Replica) keepForFollowers(index, retained uint64) uint64 {
+	cfg, slowest := &r.host.cfg, r.slowestFollower()
+	switch {
+	case slowest >= index:
+		return index
+	case retained >= cfg.keptBytes(retained):
+		r.warnOfDroppedLog(retained)
+		return index
+	case retained > cfg.logBytes():
+		// Drop the oldest quarter once the follower has it, so that the log shrinks while the follower catches up.
+		if oldest := r.host.logs.log.OlderThan(r.shardID, r.replicaID, retained/4*3); oldest <= slowest {
+			return oldest
+		}
+	}
+	return 0
+}
+
+func (r *Replica) warnOfDroppedLog(retained uint64) {
+	if time.Since(r.droppedLogWarned) < droppedLogInterval {
+		return
+	}
+	r.droppedLogWarned = time.Now()
+	r.log.Warn("a follower cannot keep up with the Raft log and needs a new snapshot; add disk space here, speed up its link, or write less",
+		slog.Uint64("shard", r.shardID), slog.Uint64("log_bytes", retained))
 }
 
 // slowestFollower returns the lowest index that a responsive follower has acknowledged, or the

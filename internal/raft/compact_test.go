@@ -1,12 +1,17 @@
 package raft
 
 import (
+	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	pvfs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 )
 
 // A replica that joins under heavy writes needs only one snapshot, however slow, because the leader postpones log
@@ -62,6 +67,61 @@ func TestLogIsKeptForOneThatJoins(t *testing.T) {
 		close(stop)
 		<-done
 	})
+}
+
+// droppedLogs counts the warnings about entries that a follower still needed.
+type droppedLogs struct{ atomic.Int64 }
+
+func (d *droppedLogs) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "a follower cannot keep up") {
+		d.Add(1)
+	}
+	return len(line), nil
+}
+
+// joinUnderLoad adds a replica whose snapshot takes as long as 2 MB of writes, which is a quarter of the volume. The leader
+// has room bytes for its log. It returns the number of snapshots and of the leader's warnings.
+func joinUnderLoad(t *testing.T, room uint64) (snapshots, warned int64) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		const disk, reserve = 8 << 20, 64 << 20
+		c := makeCluster(t, 1, cluster{disk: disk})
+		defer c.close()
+		var dropped droppedLogs
+		a := c.nodes[0]
+		c.stop(a)
+		a.log = slog.New(slog.NewTextHandler(&dropped, nil))
+		a.budget = &diskspace.Budget{Usage: func() (pvfs.DiskUsage, error) {
+			return pvfs.DiskUsage{TotalBytes: disk, AvailBytes: reserve + room - a.host.logs.log.Retained()}, nil
+		}}
+		c.start(a)
+		c.leader(0)
+		c.net.slow = 2 * time.Second // for each of three chunks
+		c.join(2)
+		c.addNonVoting(2)
+		for range 200 {
+			c.addTimes(a, strings.Repeat("x", 33_000), 1)
+			a.budget.Measure()
+			time.Sleep(100 * time.Millisecond)
+			if size := a.host.logs.log.Retained(); size > room {
+				t.Fatalf("the log takes %d of %d bytes", size, room)
+			}
+		}
+		snapshots, warned = c.net.streams.Load(), dropped.Load()
+	})
+	return snapshots, warned
+}
+
+func TestLogIsKeptWhileTheDiskHasRoom(t *testing.T) {
+	if snapshots, warned := joinUnderLoad(t, 4<<20); snapshots != 1 || warned != 0 {
+		t.Errorf("%d snapshots and %d warnings", snapshots, warned)
+	}
+}
+
+func TestRepeatedSnapshotsAreLogged(t *testing.T) {
+	if snapshots, warned := joinUnderLoad(t, 1300<<10); snapshots < 2 || warned != 1 {
+		t.Errorf("%d snapshots and %d warnings", snapshots, warned)
+	}
 }
 
 // A few large entries are compacted by size, even if a responsive follower never gets them.

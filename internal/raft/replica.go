@@ -63,6 +63,8 @@ type Replica struct {
 	// compacting is set during a log compaction. snapshotIndex is the applied index at the last compaction or snapshot load.
 	compacting    atomic.Bool
 	snapshotIndex atomic.Uint64
+	// droppedLogWarned is when warnOfDroppedLog last logged. Only the host's tick uses it.
+	droppedLogWarned time.Time
 	// recovered caches a true result of Recovered, which is permanent.
 	recovered atomic.Bool
 
