@@ -374,7 +374,7 @@ func TestNodesThatDoNotBelong(t *testing.T) {
 		}
 	}
 	expect(<-refused, "rejected this node", "a different --initial-cluster-token")
-	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "rejected this node", "has never started")
+	expect(odd.launch(nil, "--initial-cluster-state", "existing"), "rejected this node", "start it with --initial-cluster-state=new")
 	expect(odd.launch(nil, "--initial-splits", "h"), "created with different split keys")
 	c.start(odd)
 	c.stop(odd)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/admission/logins"
 )
 
 func errorOf[T any](_ T, err error) error { return err }
@@ -80,7 +81,7 @@ func waitThrough(t *testing.T, tokens, change string, granted bool) {
 	switch change {
 	case "token":
 		_, err = users.UserAdd(root, &pb.AuthUserAddRequest{Name: "other", Password: "other"}) // outdates a JWT
-		n.tokens.EndAll()                                                                      // as if a simple token had expired
+		check(t, n.cluster.ReportTokens(ctx, logins.Report{Expired: []uint64{1}}))             // expires a simple token
 	case "password":
 		_, err = users.UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "u", Password: "new"})
 	case "role":
