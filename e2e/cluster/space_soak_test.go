@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -103,7 +104,25 @@ func (c *smallVolume) undisturbed() {
 	c.put("probe", 26, 1)
 }
 
-// catchesUp waits until the node serves all keys and has no temporary files.
+// ready returns an error while the node has a withdrawn replica.
+func (c *smallVolume) ready(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.small.Client+"/readyz", http.NoBody)
+	if err != nil {
+		return err
+	}
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
+	}
+	return nil
+}
+
+// catchesUp waits until the node serves all keys from its own replicas and has no temporary files.
 func (c *smallVolume) catchesUp() {
 	c.t.Helper()
 	all := []clientv3.OpOption{clientv3.WithPrefix(), clientv3.WithCountOnly()}
@@ -119,6 +138,7 @@ func (c *smallVolume) catchesUp() {
 		}
 		return err
 	})
+	c.until("become ready", c.ready)
 	c.until("remove temporary files", func(ctx context.Context) error {
 		size, err := c.small.Metric(ctx, "latchkey_disk_temporary_bytes")
 		if err == nil && size > 0 {
@@ -203,6 +223,13 @@ func TestCatchUpWaitsForSpace(t *testing.T) {
 		}
 		if needed, err := c.small.Metric(c.bound(), "latchkey_disk_snapshot_needed_bytes"); err != nil || needed < 16*harness.MiB {
 			t.Errorf("%.0f bytes are needed: %v", needed, err)
+		}
+		for key := 'a'; key <= 'z'; key++ {
+			_, err := c.clients[2].Put(c.bound(), fmt.Sprintf("%c/deferred", key), "")
+			c.must(err)
+		}
+		if c.ready(c.bound()) == nil {
+			t.Error("the node is ready while it defers a snapshot")
 		}
 		c.leaveFree(200)
 		c.catchesUp()
