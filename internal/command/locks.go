@@ -115,7 +115,7 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 			return err
 		}
 		if cursor == "" {
-			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS")
+			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS", "METADATA")
 		}
 		for _, l := range page.Locks {
 			in.out.summary(l)

@@ -111,16 +111,30 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 		p.encode(lockjson.SummaryOf(l))
 		return
 	}
-	var names []string
+	var names, metadata []string
 	token := ""
 	for _, h := range l.Holders {
 		names = append(names, who(h))
 		token = fmt.Sprint(h.FencingToken)
+		if h.Metadata != "" {
+			metadata = append(metadata, abbreviate(h.Metadata))
+		}
 	}
 	if l.DelayedToken != 0 {
 		names, token = append(names, "("+delayKind(l.MinimumHold)+")"), fmt.Sprint(l.DelayedToken)
 	}
-	p.row(l.LockKey, strings.Join(names, ","), token, l.Waiters)
+	// Metadata often has spaces, so it comes last, where it shifts no other column.
+	p.row(l.LockKey, strings.Join(names, ","), token, l.Waiters, strings.Join(metadata, ", "))
+}
+
+// listedMetadata is how many characters of a holder's metadata a list shows.
+const listedMetadata = 60
+
+func abbreviate(metadata string) string {
+	if utf8.RuneCountInString(metadata) <= listedMetadata {
+		return metadata
+	}
+	return fmt.Sprintf("%.*s...", listedMetadata, metadata)
 }
 
 // lock prints a lock with all its places.
