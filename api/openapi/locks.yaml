@@ -259,6 +259,16 @@ paths:
           description: All budgets.
           content: {application/json: {schema: {$ref: '#/components/schemas/Budgets'}}}
         default: {$ref: '#/components/responses/Failed'}
+  /api/v1/check:
+    get:
+      operationId: checkCluster
+      summary: Return the findings of latchkey check.
+      description: It requires the root role, and works without a quorum. A node reuses each result for two seconds.
+      responses:
+        '200':
+          description: The result, also if the cluster is not healthy.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Check'}}}
+        default: {$ref: '#/components/responses/Failed'}
   /api/v1/quotas:
     get:
       operationId: listQuotas
@@ -670,6 +680,33 @@ components:
         address: {type: string, description: The remote address of the client's heaviest connection.}
         held: {type: integer, format: int64}
         waiting: {type: integer, format: int64}
+    Check:
+      type: object
+      properties:
+        ok: {type: boolean, description: There are no problems.}
+        node: {type: string, description: The node that ran the check.}
+        stale: {type: boolean, description: That node could not confirm the members and the shard map.}
+        problems: {type: array, items: {$ref: '#/components/schemas/Finding'}}
+        warnings: {type: array, items: {$ref: '#/components/schemas/Finding'}}
+        members: {type: array, items: {$ref: '#/components/schemas/CheckedMember'}}
+        backups_scheduled: {type: boolean, description: A member that responded has a backup destination.}
+        backup_age_seconds: {type: integer, format: int64, description: Omitted if no such member has seen a verified backup.}
+    Finding:
+      type: object
+      description: The texts are for people, and may change.
+      properties:
+        text: {type: string}
+        remedy: {type: string}
+    CheckedMember:
+      type: object
+      description: version and free_bytes are omitted if the member did not report them.
+      properties:
+        member_id: {type: string, description: Hexadecimal.}
+        name: {type: string}
+        zone: {type: string}
+        responded: {type: boolean}
+        version: {type: string}
+        free_bytes: {type: integer, format: int64}
     Quotas:
       type: object
       properties:

@@ -474,6 +474,7 @@ func TestMetricsMove(t *testing.T) {
 		}
 	}
 	covered["latchkey_disk_temporary_bytes"] = true // TestTemporaryFilesAreCounted moves it
+	covered["latchkey_disk_free_bytes"] = true      // the console's test of a full disk moves it
 	for _, name := range []string{"latchkey_repairs_total", "latchkey_repairs_recent", "latchkey_repair_pending"} {
 		covered[name] = true // TestDamagedMajorityKeepsItsData moves them
 	}

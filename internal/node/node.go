@@ -253,6 +253,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		return err
 	}
 	n.measureDisk()
+	n.measureFreeSpace()
 	n.measureRepairs()
 	n.measureAlarms()
 	var err error

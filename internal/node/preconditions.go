@@ -95,5 +95,6 @@ func (n *Node) measureSettings(c *config.Config) {
 func (n *Node) reportVitals(ctx context.Context) vitals.Report {
 	r := n.vitals.Report(ctx)
 	r.Unmet = n.preconditions.Unmet()
+	r.Version = config.Version
 	return r
 }

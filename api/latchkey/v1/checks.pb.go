@@ -82,9 +82,15 @@ type ClusterCheck struct {
 	// warnings do not affect ok.
 	Warnings []*Finding `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// system_voters names the nodes that vote in the system shard, if their number is capped. It needs a majority of them.
-	SystemVoters  []string `protobuf:"bytes,8,rep,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SystemVoters []string `protobuf:"bytes,8,rep,name=system_voters,json=systemVoters,proto3" json:"system_voters,omitempty"`
+	// members are sorted by name.
+	Members []*CheckedMember `protobuf:"bytes,9,rep,name=members,proto3" json:"members,omitempty"`
+	// backups_scheduled says that a member that responded has a backup destination.
+	BackupsScheduled bool `protobuf:"varint,10,opt,name=backups_scheduled,json=backupsScheduled,proto3" json:"backups_scheduled,omitempty"`
+	// backup_age_seconds is the age of the newest verified backup that those members have seen, if any.
+	BackupAgeSeconds *int64 `protobuf:"varint,11,opt,name=backup_age_seconds,json=backupAgeSeconds,proto3,oneof" json:"backup_age_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ClusterCheck) Reset() {
@@ -173,6 +179,114 @@ func (x *ClusterCheck) GetSystemVoters() []string {
 	return nil
 }
 
+func (x *ClusterCheck) GetMembers() []*CheckedMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *ClusterCheck) GetBackupsScheduled() bool {
+	if x != nil {
+		return x.BackupsScheduled
+	}
+	return false
+}
+
+func (x *ClusterCheck) GetBackupAgeSeconds() int64 {
+	if x != nil && x.BackupAgeSeconds != nil {
+		return *x.BackupAgeSeconds
+	}
+	return 0
+}
+
+type CheckedMember struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Name     string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Zone     string                 `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
+	// responded says that the member responded to this check's probe.
+	Responded bool `protobuf:"varint,4,opt,name=responded,proto3" json:"responded,omitempty"`
+	// version is the member's release, and free_bytes the free space of its data volume. They are unset if the member
+	// did not report them, as releases 1.0 and 1.1 do not.
+	Version       string `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
+	FreeBytes     *int64 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3,oneof" json:"free_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckedMember) Reset() {
+	*x = CheckedMember{}
+	mi := &file_latchkey_v1_checks_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckedMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckedMember) ProtoMessage() {}
+
+func (x *CheckedMember) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_checks_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckedMember.ProtoReflect.Descriptor instead.
+func (*CheckedMember) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_checks_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CheckedMember) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *CheckedMember) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CheckedMember) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *CheckedMember) GetResponded() bool {
+	if x != nil {
+		return x.Responded
+	}
+	return false
+}
+
+func (x *CheckedMember) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *CheckedMember) GetFreeBytes() int64 {
+	if x != nil && x.FreeBytes != nil {
+		return *x.FreeBytes
+	}
+	return 0
+}
+
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// text and remedy are for people, and may change.
@@ -188,7 +302,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_latchkey_v1_checks_proto_msgTypes[2]
+	mi := &file_latchkey_v1_checks_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +314,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_checks_proto_msgTypes[2]
+	mi := &file_latchkey_v1_checks_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +327,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_checks_proto_rawDescGZIP(), []int{2}
+	return file_latchkey_v1_checks_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Finding) GetText() string {
@@ -250,7 +364,7 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\n" +
 	"\x18latchkey/v1/checks.proto\x12\vlatchkey.v1\")\n" +
 	"\x13CheckClusterRequest\x12\x12\n" +
-	"\x04stop\x18\x01 \x03(\tR\x04stop\"\x9f\x02\n" +
+	"\x04stop\x18\x01 \x03(\tR\x04stop\"\xcc\x03\n" +
 	"\fClusterCheck\x12\x0e\n" +
 	"\x02ok\x18\x01 \x01(\bR\x02ok\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -259,7 +373,21 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\bblockers\x18\x05 \x03(\v2\x14.latchkey.v1.FindingR\bblockers\x120\n" +
 	"\bproblems\x18\x06 \x03(\v2\x14.latchkey.v1.FindingR\bproblems\x120\n" +
 	"\bwarnings\x18\a \x03(\v2\x14.latchkey.v1.FindingR\bwarnings\x12#\n" +
-	"\rsystem_voters\x18\b \x03(\tR\fsystemVoters\"c\n" +
+	"\rsystem_voters\x18\b \x03(\tR\fsystemVoters\x124\n" +
+	"\amembers\x18\t \x03(\v2\x1a.latchkey.v1.CheckedMemberR\amembers\x12+\n" +
+	"\x11backups_scheduled\x18\n" +
+	" \x01(\bR\x10backupsScheduled\x121\n" +
+	"\x12backup_age_seconds\x18\v \x01(\x03H\x00R\x10backupAgeSeconds\x88\x01\x01B\x15\n" +
+	"\x13_backup_age_seconds\"\xbf\x01\n" +
+	"\rCheckedMember\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x1c\n" +
+	"\tresponded\x18\x04 \x01(\bR\tresponded\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\x12\"\n" +
+	"\n" +
+	"free_bytes\x18\x06 \x01(\x03H\x00R\tfreeBytes\x88\x01\x01B\r\n" +
+	"\v_free_bytes\"c\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x02 \x01(\tR\x06remedy\x12\x16\n" +
@@ -280,23 +408,25 @@ func file_latchkey_v1_checks_proto_rawDescGZIP() []byte {
 	return file_latchkey_v1_checks_proto_rawDescData
 }
 
-var file_latchkey_v1_checks_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_latchkey_v1_checks_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_latchkey_v1_checks_proto_goTypes = []any{
 	(*CheckClusterRequest)(nil), // 0: latchkey.v1.CheckClusterRequest
 	(*ClusterCheck)(nil),        // 1: latchkey.v1.ClusterCheck
-	(*Finding)(nil),             // 2: latchkey.v1.Finding
+	(*CheckedMember)(nil),       // 2: latchkey.v1.CheckedMember
+	(*Finding)(nil),             // 3: latchkey.v1.Finding
 }
 var file_latchkey_v1_checks_proto_depIdxs = []int32{
-	2, // 0: latchkey.v1.ClusterCheck.blockers:type_name -> latchkey.v1.Finding
-	2, // 1: latchkey.v1.ClusterCheck.problems:type_name -> latchkey.v1.Finding
-	2, // 2: latchkey.v1.ClusterCheck.warnings:type_name -> latchkey.v1.Finding
-	0, // 3: latchkey.v1.Checks.CheckCluster:input_type -> latchkey.v1.CheckClusterRequest
-	1, // 4: latchkey.v1.Checks.CheckCluster:output_type -> latchkey.v1.ClusterCheck
-	4, // [4:5] is the sub-list for method output_type
-	3, // [3:4] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 0: latchkey.v1.ClusterCheck.blockers:type_name -> latchkey.v1.Finding
+	3, // 1: latchkey.v1.ClusterCheck.problems:type_name -> latchkey.v1.Finding
+	3, // 2: latchkey.v1.ClusterCheck.warnings:type_name -> latchkey.v1.Finding
+	2, // 3: latchkey.v1.ClusterCheck.members:type_name -> latchkey.v1.CheckedMember
+	0, // 4: latchkey.v1.Checks.CheckCluster:input_type -> latchkey.v1.CheckClusterRequest
+	1, // 5: latchkey.v1.Checks.CheckCluster:output_type -> latchkey.v1.ClusterCheck
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_checks_proto_init() }
@@ -304,13 +434,15 @@ func file_latchkey_v1_checks_proto_init() {
 	if File_latchkey_v1_checks_proto != nil {
 		return
 	}
+	file_latchkey_v1_checks_proto_msgTypes[1].OneofWrappers = []any{}
+	file_latchkey_v1_checks_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_checks_proto_rawDesc), len(file_latchkey_v1_checks_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

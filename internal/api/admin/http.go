@@ -34,7 +34,7 @@ type drainJSON struct {
 	Cancel bool   `json:"cancel"`
 }
 
-// Routes returns the endpoints under /api/v1/shards, /api/v1/placement, /api/v1/quotas, /api/v1/usage and /api/v1/budgets.
+// Routes returns the endpoints under /api/v1: shards, placement, quotas, usage, budgets and check.
 func (s *Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 	h := handlers{latchkeyv1.NewPlacementClient(conn)}
 	return append([]mount.Route{
@@ -46,6 +46,7 @@ func (s *Service) Routes(conn grpc.ClientConnInterface) []mount.Route {
 		{Method: http.MethodPost, Path: "placement/set", Request: settingsJSON{}, Response: Status{}, Serve: h.set},
 		{Method: http.MethodPost, Path: "placement/drain", Request: drainJSON{}, Response: Status{}, Serve: h.drain},
 		{Method: http.MethodGet, Path: "budgets", Response: budgetsJSON{}, Local: true, Serve: s.listBudgets},
+		{Method: http.MethodGet, Path: "check", Response: checkJSON{}, Local: true, Serve: s.recentCheck},
 		usageRoute(latchkeyv1.NewUsageClient(conn)),
 	}, quotaHandlers{latchkeyv1.NewQuotasClient(conn)}.routes()...)
 }

@@ -1,5 +1,5 @@
 // Package admin is the administrative API: the gRPC services Placement, Quotas, Usage, Members, Checks and Upgrades of
-// latchkey.v1. The first three also have an HTTP form under /api/v1. A node mounts it on package api.
+// latchkey.v1. The first three and Checks also have an HTTP form under /api/v1. A node mounts it on package api.
 package admin
 
 import (
@@ -48,6 +48,7 @@ type Service struct {
 	c        Config
 	outcomes outcomes
 	budgets  budgetCache
+	checked  checkCache
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
 }
@@ -57,7 +58,7 @@ var _ mount.Service = (*Service)(nil)
 // Start returns a service and starts counting reshards and moves.
 func Start(c Config) *Service {
 	ctx, stop := context.WithCancel(context.Background())
-	s := &Service{c: c, stop: stop}
+	s := &Service{c: c, checked: newCheckCache(), stop: stop}
 	state := c.Cluster.State()
 	s.wg.Go(func() { s.countOutcomes(ctx, state) })
 	return s

@@ -33,7 +33,7 @@ type Route struct {
 	Method, Path string
 	// Request and Response are zero values of the bodies' types. Request is nil if there is no body.
 	Request, Response any
-	// Local marks a route that reads only the node's memory and makes no gRPC call. The server requires
+	// Local marks a route that bounds its own work and makes no gRPC call. The server requires
 	// the root role for it, and serves it outside the budgets of calls and responses.
 	Local bool
 	// Serve handles a request. decode reads the body into a pointer to a Request. The context carries

@@ -19,6 +19,7 @@ const (
 	DiskSlow          Metric = "latchkey_disk_slow"
 	LinksSlow         Metric = "latchkey_peer_links_slow"
 	SpaceLevel        Metric = "latchkey_disk_space_level"
+	FreeSpace         Metric = "latchkey_disk_free_bytes"
 	OutOfSpace        Metric = "latchkey_shards_out_of_space"
 	RecentRepairs     Metric = "latchkey_repairs_recent"
 	RepairPending     Metric = "latchkey_repair_pending"
@@ -45,7 +46,7 @@ const (
 var Windows = map[Metric]time.Duration{
 	HasLeader: 0, IsLeader: 0, Size: 0, Quota: 0, DiskSlow: 0, SnapshotNeeds: 0, OldestTransaction: 0, LinksSlow: 0, SpaceLevel: 0, OutOfSpace: 0,
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
-	ProjectedSize: 0, RestoreAge: 0, RollbackDetected: 0, RecoveryBlocked: 0, RecoverySetting: 0,
+	ProjectedSize: 0, RestoreAge: 0, RollbackDetected: 0, RecoveryBlocked: 0, RecoverySetting: 0, FreeSpace: 0,
 
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,
@@ -71,6 +72,8 @@ type Report struct {
 	Series map[Metric]map[string]Series `json:"series"`
 	// Unmet has the reason for each series of RecoveryBlocked that is 1.
 	Unmet map[Precondition]string `json:"unmet,omitempty"`
+	// Version is the node's release.
+	Version string `json:"version,omitempty"`
 }
 
 // Series summarizes one time series.

@@ -7,9 +7,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -56,14 +56,12 @@ func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
 	return &latchkeyv1.ClusterCheck{
 		Ok: len(c.blockers) == 0 && (len(stop) > 0 || len(c.problems) == 0), Node: self, Stale: stale, Stopping: namesOf(s.State, stop),
 		Blockers: c.blockers.finish(), Problems: c.problems.finish(), Warnings: append(c.warnings.finish(), ZoneRisks(s.State)...),
-		SystemVoters: systemVoters,
+		SystemVoters: systemVoters, Members: c.members(), BackupsScheduled: c.sum(vitals.BackupInterval).Value > 0, BackupAgeSeconds: c.backupAge(),
 	}
 }
 
 func (c *checking) checkNodes() {
-	nodes := c.State.SortedNodes()
-	slices.SortStableFunc(nodes, func(a, b system.NodeRecord) int { return natural.Compare(a.Name, b.Name) })
-	for _, n := range nodes {
+	for _, n := range c.nodesByName() {
 		name := nameOf(c.State, n.ID)
 		switch p, responded := c.Probes[n.ID]; {
 		case n.Leaving:
