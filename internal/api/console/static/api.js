@@ -44,10 +44,15 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{name: string, limit: number, used: number, waiting: number, refusals: number, heaviest: BudgetClient[]}} Budget */
 /** @typedef {{rows: {name_base64: string, count: number, bytes: number}[], count: number, bytes: number, estimated: boolean}} Ranking */
 /** @typedef {{live: Ranking, history: Ranking, writes: Ranking, users: Ranking, window_seconds: number, warnings: string[]}} Usage */
+/** @typedef {{text: string, remedy: string}} Finding */
+/** @typedef {{member_id: string, zone?: string, responded: boolean, version?: string, free_bytes?: number}} CheckedMember */
+/** @typedef {{ok: boolean, node: string, problems: Finding[], warnings: Finding[], members: CheckedMember[], backups_scheduled: boolean, backup_age_seconds?: number}} Check */
 /** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */
 
 // This exceeds the server's default request timeout, so that the server's own error usually arrives first.
 const timeoutMs = 30_000;
+// A node reports its status without calling others, so a short limit detects that it has frozen.
+const statusMs = 5000;
 // The server's limit for a usage scan.
 const scanMs = 240_000;
 
@@ -244,8 +249,8 @@ export async function readablePrefixes(name, signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<Status>}
  */
-export function getStatus(signal) {
-  return call("v3/maintenance/status", signal, {});
+export async function getStatus(signal) {
+  return parse(await send("v3/maintenance/status", signal, {}, statusMs));
 }
 
 /**
@@ -269,7 +274,7 @@ export function listAlarms(signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<string | undefined>}
  */
-async function metrics(signal) {
+export async function metrics(signal) {
   try {
     const response = await fetch("../metrics", { cache: "no-store", signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) });
     return response.ok ? await response.text() : undefined;
@@ -279,13 +284,11 @@ async function metrics(signal) {
 }
 
 /**
- * Returns the hexadecimal IDs of the members that this node reaches, or undefined if that is unknown.
  * @param {AbortSignal} signal
- * @returns {Promise<Set<string> | undefined>}
+ * @returns {Promise<Check>}
  */
-export async function reachablePeers(signal) {
-  const active = (await metrics(signal))?.matchAll(/^etcd_network_active_peers\{.*Remote="(\w+)".*\} 1$/gm);
-  return active && new Set([...active].map((match) => match[1] ?? ""));
+export function getCheck(signal) {
+  return call("api/v1/check", signal);
 }
 
 /**

@@ -106,10 +106,11 @@ function entryView(kind, entry, index) {
   const holds = kind === "holder";
   const token = entry.fencing_token;
   const action = holds ? "Force-release" : "Remove";
+  const owner = entry.client_id ? userText(entry.client_id) : client(entry); // the full metadata follows
   return h("li", { "data-key": token },
     h("div", { class: "title" },
       !holds && h("span", { class: "position" }, number(index + 1)),
-      h("span", { class: "client" }, client(entry), " ",
+      h("span", { class: "client" }, owner, " ",
         entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared")),
       h("button", {
         type: "button", class: "danger", "aria-label": `${action} ${visible(entry.client_id) || `token ${token}`}`,

@@ -1,14 +1,16 @@
 // Switches between the pages and the login, and runs the header.
 
+import { getCheck } from "./api.js";
 import { showBudgets } from "./budgets.js";
 import { byId, render } from "./dom.js";
 import { visibleName } from "./format.js";
-import { healthBadge, healthBanners, loadHealth } from "./health.js";
+import { findings, healthBadge } from "./health.js";
 import { focusList, focusSearch, showList } from "./list.js";
 import { showLock } from "./lock.js";
 import { askForLogin } from "./login.js";
-import { overview } from "./overview.js";
+import { loadOverview, overview, statusErrors } from "./overview.js";
 import { notice, resultView, userText } from "./parts.js";
+import { plots } from "./plots.js";
 import { Poller, setPaused } from "./poll.js";
 import { closeRelease } from "./release.js";
 import { currentRoute, locksUrl } from "./route.js";
@@ -27,13 +29,20 @@ const logoutButton = byId("logout", HTMLButtonElement);
 let shown;
 let paused = false;
 
-const health = new Poller({ load: loadHealth, show: showHealth, intervalMs: 3000, ignoresPause: true });
+const status = new Poller({ load: loadOverview, show: showHealth, intervalMs: 3000, ignoresPause: true });
+// A slow check is waiting for a silent member, which is no reason to back off. The node limits how often it checks.
+const check = new Poller({ load: getCheck, show: showHealth, intervalMs: 3000, maxPauseMs: 3000, ignoresPause: true });
+/** These run on every page. */
+const pollers = [status, check, plots];
 
 function showHealth() {
-  render(byId("health", HTMLElement), healthBadge(health.result));
-  render(byId("banners", HTMLElement), ...healthBanners(health.result),
+  // An outdated result must not pass for the present health.
+  const error = status.result.error?.kind === "unreachable" ? status.result.error : check.result.error;
+  const health = error ? { error } : check.result;
+  render(byId("health", HTMLElement), healthBadge(health));
+  render(byId("banners", HTMLElement), ...(health.data ? findings(health.data, shown?.page === "cluster") : statusErrors(status.result)),
     paused && notice("warn", "Updates are paused.", "Locks, shards and budgets may have changed since they were loaded."));
-  render(byId("overview", HTMLElement), ...resultView(health.result, overview));
+  render(byId("overview", HTMLElement), ...resultView(status.result, (data) => overview(data, health)));
 }
 
 /** @param {Route | undefined} route */
@@ -47,6 +56,7 @@ function show(route) {
     byId(`nav-${page}`, HTMLElement).ariaCurrent = page === route?.page ? "page" : null;
   }
   const locks = route?.page === "locks" ? route : undefined;
+  showHealth();
   showList(locks);
   showLock(locks?.lock ?? "");
   showShards(route?.page === "cluster");
@@ -60,7 +70,7 @@ function enter() {
   const login = currentLogin();
   render(byId("user", HTMLElement), login && userText(login.name));
   logoutButton.hidden = !login;
-  health.start();
+  for (const poller of pollers) poller.start();
   show(currentRoute());
 }
 
@@ -68,7 +78,7 @@ function enter() {
 function leave(hint) {
   setLogin(undefined);
   pause(false);
-  health.stop();
+  for (const poller of pollers) poller.stop();
   show(undefined);
   askForLogin(hint, enter);
 }

@@ -1,30 +1,51 @@
-// The upper part of the cluster page: health, quota, alarms and members.
+// The upper part of the cluster page: health, quota, alarms, the last backup and members.
 
+import { getStatus, listAlarms, listMembers } from "./api.js";
 import { h } from "./dom.js";
-import { bytes, memberId, number } from "./format.js";
-import { verdict } from "./health.js";
-import { badge, table, userText } from "./parts.js";
+import { bytes, duration, memberId, number } from "./format.js";
+import { headline } from "./health.js";
+import { badge, notice, table, userText } from "./parts.js";
 
-/** @import { Status } from "./api.js" */
+/** @import { Alarm, Check, CheckedMember, Member, Status } from "./api.js" */
 /** @import { Child } from "./dom.js" */
-/** @import { Health, Reach } from "./health.js" */
-/** @import { Tone } from "./parts.js" */
-
-/** @type {Record<Reach, Tone>} */
-const reachTones = { Reachable: "good", Unreachable: "bad", "Not started": "warn", Unknown: "plain" };
+/** @import { Result } from "./poll.js" */
+/** @typedef {{status: Status, alarms: Alarm[], members: Member[]}} Overview */
 
 /**
- * @param {Health} health
+ * These requests need neither a quorum nor the root role.
+ * @param {AbortSignal} signal
+ * @returns {Promise<Overview>}
+ */
+export async function loadOverview(signal) {
+  const [status, { members }, { alarms = [] }] = await Promise.all([getStatus(signal), listMembers(signal), listAlarms(signal)]);
+  members.sort((a, b) => (a.name ?? "").localeCompare(b.name ?? "", "en", { numeric: true }));
+  return { status, alarms, members };
+}
+
+/**
+ * Shows the errors in the node's status, such as alarms or a missing leader, for a user without a check result.
+ * @param {Result<Overview>} result
  * @returns {Child[]}
  */
-export function overview(health) {
-  const { tone, title, detail } = verdict(health);
+export function statusErrors({ data, error }) {
+  if (error) return [];
+  return (data?.status.errors ?? []).map((text) => notice("bad", "This node reports an error:", text));
+}
+
+/**
+ * @param {Overview} data
+ * @param {Result<Check>} check
+ * @returns {Child[]}
+ */
+export function overview(data, check) {
+  const { tone, title, detail } = headline(check);
   return [
     h("div", { class: "tiles" },
       tile("Health", h("span", { class: `tone-${tone}` }, title), detail),
-      quotaTile(health.status),
-      alarmsTile(health)),
-    h("section", { class: "card" }, h("h2", {}, "Members"), membersTable(health)),
+      quotaTile(data.status),
+      alarmsTile(data),
+      backupTile(check.data)),
+    h("section", { class: "card" }, h("h2", {}, "Members"), membersTable(data, check.data)),
   ];
 }
 
@@ -54,7 +75,7 @@ function quotaTile(status) {
 }
 
 /**
- * @param {Health} health
+ * @param {Overview} data
  * @returns {HTMLElement}
  */
 function alarmsTile({ alarms, members }) {
@@ -64,19 +85,52 @@ function alarmsTile({ alarms, members }) {
 }
 
 /**
- * @param {Health} health
+ * @param {Check | undefined} check
  * @returns {HTMLElement}
  */
-function membersTable({ status, members }) {
-  const columns = [{ title: "Name" }, { title: "State" }, { title: "Role" }, { title: "ID", class: "mono" }, { title: "Client URLs", class: "mono" }];
-  return h("div", { class: "stacked" }, table("Members", columns, members.map((member) => ({
-    key: member.ID,
-    cells: [
-      h("span", {}, userText(member.name ?? "–"), member.ID === status.header.member_id && h("span", { class: "muted" }, " (this node)")),
-      badge(reachTones[member.reach], member.reach),
-      member.ID === status.leader ? "Leader" : member.isLearner ? "Learner" : "Voter",
-      memberId(member.ID),
-      userText(member.clientURLs?.join(", ") ?? "–"),
-    ],
-  }))));
+function backupTile(check) {
+  const label = "Last backup";
+  if (!check) return tile(label, "Unknown", "The check has no result");
+  if (!check.backups_scheduled) return tile(label, "Not scheduled", "No member reports a --backup-url");
+  if (check.backup_age_seconds === undefined) return tile(label, "None known", "No member reports a verified backup");
+  return tile(label, `${duration(1000 * check.backup_age_seconds)} ago`, "The newest verified backup");
+}
+
+/**
+ * @param {Member} member
+ * @param {CheckedMember | undefined} checked
+ * @returns {HTMLElement}
+ */
+function memberState(member, checked) {
+  if (checked?.responded) return badge("good", "Reachable");
+  if (!member.name) return badge("warn", "Not started");
+  return checked ? badge("bad", "Unreachable") : badge("plain", "Unknown");
+}
+
+/**
+ * @param {Overview} data
+ * @param {Check | undefined} check
+ * @returns {HTMLElement}
+ */
+function membersTable({ status, members }, check) {
+  const columns = [
+    { title: "Name" }, { title: "State" }, { title: "Role" }, { title: "Zone" }, { title: "Version" }, { title: "Free space", class: "number" },
+    { title: "ID", class: "mono" }, { title: "Client URLs", class: "mono" },
+  ];
+  return h("div", { class: "stacked" }, table("Members", columns, members.map((member) => {
+    const checked = check?.members.find(({ member_id: id }) => id === memberId(member.ID));
+    return {
+      key: member.ID,
+      cells: [
+        h("span", {}, userText(member.name ?? "–"), member.ID === status.header.member_id && h("span", { class: "muted" }, " (this node)")),
+        memberState(member, checked),
+        member.ID === status.leader ? "Leader" : member.isLearner ? "Learner" : "Voter",
+        userText(checked?.zone ?? "–"),
+        userText(checked?.version ?? "–"),
+        checked?.free_bytes === undefined ? "–" : bytes(checked.free_bytes),
+        memberId(member.ID),
+        userText(member.clientURLs?.join(", ") ?? "–"),
+      ],
+    };
+  })));
 }

@@ -18,13 +18,13 @@ export function userText(text) {
 }
 
 /**
- * Names an entry's owner. The latchkey lock command has no client ID, but its host and PID are in the metadata.
+ * Names an entry's owner by its metadata and client ID, or by its session if it has neither.
  * @param {Entry} entry
  * @returns {HTMLElement}
  */
 export function client({ client_id: id, metadata, session_id: session }) {
-  if (id) return userText(id);
-  return h("span", { class: "muted" }, metadata ? userText(metadata.replace(/^(.{60}).+/su, "$1…")) : `session ${session}`);
+  if (!metadata) return id ? userText(id) : h("span", { class: "muted" }, `session ${session}`);
+  return h("span", {}, userText(metadata.replace(/^(.{60}).+/su, "$1…")), Boolean(id) && h("span", { class: "muted" }, " · ", userText(id)));
 }
 
 /**

@@ -32,7 +32,7 @@ export class Poller {
   #lastBusyMs = 0;
   #options;
 
-  /** @param {{load: (signal: AbortSignal) => Promise<T>, show: (result: Result<T>) => void, intervalMs: number, ignoresPause?: boolean}} options */
+  /** @param {{load: (signal: AbortSignal) => Promise<T>, show: (result: Result<T>) => void, intervalMs: number, ignoresPause?: boolean, maxPauseMs?: number}} options */
   constructor(options) {
     this.#options = options;
     document.addEventListener("visibilitychange", () => {
@@ -85,7 +85,7 @@ export class Poller {
     try {
       result = { data: await this.#options.load(signal), at: new Date() };
       const busyMs = performance.now() - begin;
-      pauseMs = Math.max(pauseMs, Math.min(Math.min(busyMs, this.#lastBusyMs) * pausePerBusyTime, maxPauseMs));
+      pauseMs = Math.max(pauseMs, Math.min(Math.min(busyMs, this.#lastBusyMs) * pausePerBusyTime, this.#options.maxPauseMs ?? maxPauseMs));
       this.#lastBusyMs = busyMs;
     } catch (thrown) {
       const error = ApiError.from(thrown);

@@ -55,6 +55,11 @@ test("the console has a login, and only its user's permissions", async (t) => {
   await page.reload();
   await see(page, "Shards need the root role");
   await eventually(rows(page, "Members", 0), ["n1 (this node)"]);
+  await see(page, "The check needs the root role");
+  assert.equal(await page.locator("#health").textContent(), "Health not checked");
+  await node.call("/v3/maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE", memberID: "1" });
+  await see(page.locator("#banners"), "NOSPACE");
+  await node.call("/v3/maintenance/alarm", { action: "DEACTIVATE", alarm: "NOSPACE", memberID: "1" });
 
   await node.call("/v3/auth/user/changepw", { name: "oncall", password: "another" });
   await see(page, "Your login has expired");
@@ -96,9 +101,9 @@ test("root sees the heaviest clients, even with exhausted budgets and no quorum"
   }
   await n1.call("/v3/auth/role/grant", { name: hog, perm: { permType: "READWRITE", key: base64("a"), range_end: base64("z") } });
   await n1.call("/v3/auth/enable", {});
-  assert.equal((await n1.send("/api/v1/budgets")).status, 401);
+  for (const path of ["/api/v1/budgets", "/api/v1/check"]) assert.equal((await n1.send(path)).status, 401);
   n1.token = (await n1.call("/v3/auth/authenticate", { name: hog, password: "password" })).token;
-  assert.equal((await n1.send("/api/v1/budgets")).status, 403);
+  for (const path of ["/api/v1/budgets", "/api/v1/check"]) assert.equal((await n1.send(path)).status, 403);
 
   await n1.acquire("ledger", "holder");
   await n1.enqueue("ledger", "waiter");
@@ -120,4 +125,5 @@ test("root sees the heaviest clients, even with exhausted budgets and no quorum"
     n1.send("/v3/kv/put", { key: base64("k") }).catch(() => {}); // it waits for a leader, or is refused
     return /\|1 of 1\|[1-9]/.test(await budget("leaderless_calls", 1, 3)());
   }, true);
+  await see(page, "no quorum, with 1 of 2");
 });

@@ -36,7 +36,7 @@ test("the cluster page follows shards, load, quota and alarms", async (t) => {
   const { header } = await node.call("/v3/maintenance/status", {});
   await node.call("/v3/maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE", memberID: header.member_id });
   await see(page, "NOSPACE on n1");
-  await see(page.getByRole("alert"), "acquires fail");
+  await see(page.getByRole("alert"), "n1 has raised the NOSPACE alarm");
   await checkLooks(page);
   await page.unrouteAll({ behavior: "wait" });
 });
@@ -52,20 +52,21 @@ test("the console reports a lost member and a lost quorum, and recovers", async 
   await eventually(rows(page, "Shards", 4), ["n1, n2, n3"]);
 
   await n3.kill();
-  await eventually(health, "Degraded");
+  await eventually(health, "Not healthy");
   await eventually(members, ["n1 (this node)|Reachable", "n2|Reachable", "n3|Unreachable"]);
 
   await n2.kill();
   const locks = await open(t, n1);
-  await eventually(health, "No quorum");
+  await see(page, "no quorum, with 1 of 3");
   await page.reload();
   await eventually(members, ["n1 (this node)|Reachable", "n2|Unreachable", "n3|Unreachable"]);
   await eventually(rows(page, "Shards", 3), ["No leader"]);
   await see(page, "Possibly outdated");
-  await see(locks, "No quorum.");
+  await see(locks, "no quorum, with 1 of 3");
   await see(locks, "The cluster is unavailable");
 
   n2.launch();
+  n3.launch();
   await eventually(rows(locks, "Locks", 0, 1), ["ledger|holder"]);
   await eventually(() => locks.getByRole("alert").count(), 0);
 });

@@ -9,7 +9,7 @@ test("the list is live, most contended first, searchable and paged", async (t) =
   const node = await startNode(t);
   const page = await open(t, node);
   await see(page, "No locks are held");
-  await see(page, "Healthy");
+  await see(page, /^Healthy/);
 
   for (const name of ["a/idle", "b/hot", "b/warm"]) await node.acquire(name, `owner of ${name}`);
   await node.enqueue("b/warm", "w1");
@@ -47,7 +47,8 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   const page = await open(t, node, "#/locks?lock=ledger");
   await eventually(clients(page, "holders"), ["first"]);
   await eventually(clients(page, "waiters"), ["reader 1", "reader 2", "writer"]);
-  await see(page, "host a, pid 7");
+  await see(page.locator("#lock"), "host a, pid 7");
+  await eventually(rows(page, "Locks", 1), ["host a, pid 7 · first"]);
   await checkLooks(page);
 
   await button(page, "Remove writer").focus();
@@ -177,7 +178,7 @@ test("a paused console sends no lock requests", async (t) => {
   // The health requests go on, and less often than the list's.
   await page.waitForResponse("**/v3/maintenance/status");
   let requests = 0;
-  page.on("request", (request) => (requests += request.url().includes("/api/v1/")));
+  page.on("request", (request) => (requests += request.url().includes("/api/v1/locks")));
   await node.acquire("new", "client");
   await page.waitForResponse("**/v3/maintenance/status");
   assert.equal(requests, 0);
@@ -356,6 +357,6 @@ test("errors are shown, and the console recovers from them", async (t) => {
   assert.deepEqual(await rows(page, "Locks", 0)(), ["ledger"]);
 
   node.launch();
-  await see(page, "Healthy");
+  await see(page, /^Healthy/);
   await eventually(() => page.getByRole("alert").count(), 0);
 });

@@ -1,7 +1,7 @@
 // Runs real nodes on loopback.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -9,11 +9,12 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { isDeepStrictEqual } from "node:util";
+import { isDeepStrictEqual, promisify } from "node:util";
 
 /** The bound of every wait. Only a failing test waits this long. */
 export const longWaitMs = 90_000;
 
+const binary = process.env.LATCHKEY_E2E_BINARY ?? "latchkey";
 const hourMs = 3_600_000;
 
 export const base64 = (text) => Buffer.from(text).toString("base64");
@@ -54,7 +55,7 @@ class Server {
   }
 
   launch() {
-    this.process = spawn(process.env.LATCHKEY_E2E_BINARY ?? "latchkey", this.args, { stdio: ["ignore", "ignore", "pipe"] });
+    this.process = spawn(binary, this.args, { stdio: ["ignore", "ignore", "pipe"] });
     this.process.stderr.on("data", (chunk) => (this.log += chunk));
     this.closed = once(this.process, "close");
   }
@@ -66,6 +67,13 @@ class Server {
 
   async ready() {
     await eventually(async () => (await fetch(`${this.url}/readyz`)).ok || this.log, true);
+  }
+
+  /** Returns the result of latchkey check, which exits with 1 if it finds a problem. */
+  async check() {
+    const { stdout, stderr } = await promisify(execFile)(binary, ["check", "--json", "--endpoints", this.url]).catch((error) => error);
+    assert.ok(stdout, stderr);
+    return JSON.parse(stdout);
   }
 
   async send(path, body) {
