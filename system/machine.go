@@ -159,12 +159,9 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		failed = carried(r, c, func(p bootstrap) { result = r.bootstrap(p) })
 		return result, nil, failed
 	case kindNode:
-		var p NodeRecord
-		if err := decode(c.Payload, &p); err != nil {
-			return nil, nil, fmt.Errorf("decode node: %w", err)
-		}
-		known, err := r.node(p)
-		return known, nil, errors.Join(err, r.out.err)
+		var err error
+		failed = carried(r, c, func(p NodeRecord) { result, err = r.node(p) })
+		return result, nil, errors.Join(err, failed)
 	case kindMembers:
 		reason, err := r.members(c.Payload)
 		return reason, nil, errors.Join(err, r.out.err)
@@ -199,11 +196,9 @@ func (r *run) Command(c raft.Command, _ bool) (result any, rejected, failed erro
 		rejected, failed = r.changeUsers(c.Payload)
 		return nil, rejected, failed
 	case kindLogin:
-		failed = carried(r, c, func(p login) { result, rejected = r.login(p) })
-		return result, rejected, failed
+		return carriedLogin(r, c, r.login)
 	case kindStoredLogin:
-		failed = carried(r, c, func(p storedLogin) { result, rejected = r.storedLogin(p) })
-		return result, rejected, failed
+		return carriedLogin(r, c, r.storedLogin)
 	case kindTokens:
 		return nil, nil, carried(r, c, r.reportTokens)
 	default:

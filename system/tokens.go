@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/logins"
+	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // Simple auth tokens. See docs/design/auth-tokens.md.
@@ -74,6 +75,12 @@ func (c *Cluster) ReportTokens(ctx context.Context, r logins.Report) error {
 		return fmt.Errorf("report tokens: %w", err)
 	}
 	return nil
+}
+
+// carriedLogin is carried for a login, which has a result and can be rejected.
+func carriedLogin[Payload any](r *run, c raft.Command, apply func(Payload) (string, error)) (result any, rejected, failed error) {
+	failed = carried(r, c, func(p Payload) { result, rejected = apply(p) })
+	return result, rejected, failed
 }
 
 // countLogin assigns the next login number, and returns prefix with that number.
