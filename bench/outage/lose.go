@@ -39,6 +39,8 @@ var knownWays = map[string]struct {
 	partial bool
 }{
 	"holder":       {},
+	"start":        {},
+	"restart":      {},
 	"none":         {observe: 4 * time.Second},
 	"kill":         {observe: 4 * time.Second},
 	"freeze":       {observe: 4 * time.Second},
@@ -65,10 +67,18 @@ func (s server) lose(ctx context.Context, way, dir string, opts options) (o outc
 	defer func() { err = errors.Join(err, c.Close()) }()
 	start, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
+	began := time.Now()
 	if err := c.Start(start); err != nil {
 		return o, err
 	}
-	if way == "holder" {
+	switch way {
+	case "start":
+		o.longest = time.Since(began)
+		return o, nil
+	case "restart":
+		o.longest, err = restart(start, c)
+		return o, err
+	case "holder":
 		o.longest, err = pass(ctx, c)
 		return o, err
 	}
@@ -78,6 +88,18 @@ func (s server) lose(ctx context.Context, way, dir string, opts options) (o outc
 		}
 	}
 	return s.measure(ctx, way, c, gear, opts)
+}
+
+// restart kills all nodes, and returns the time from their start until all are healthy.
+func restart(ctx context.Context, c *faults.Cluster) (time.Duration, error) {
+	for _, n := range c.Nodes {
+		if err := n.Kill(); err != nil {
+			return 0, err
+		}
+	}
+	began := time.Now()
+	err := c.Start(ctx)
+	return time.Since(began), err
 }
 
 // awaitSpread waits until as many nodes as possible lead a data shard. Before that, a fault might miss the

@@ -7,7 +7,8 @@
 // The leader is killed, paused, partitioned (which needs root) or stopped gracefully. With
 // -ways holder, the holder of a lock with a 5 s lease disappears instead, and the command
 // reports the time until the next waiter acquires it. With -ways none, it measures the gaps
-// caused by load alone.
+// caused by load alone. With -ways start,restart, it measures the time until all nodes are healthy,
+// at their first start and after all were killed.
 //
 // With -ways cut-link,slow-disk, which need root, one link of the leader is cut or its fsyncs are delayed.
 // The command then also reports the time until latency is normal again.
@@ -59,7 +60,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f := flag.NewFlagSet("outage", flag.ContinueOnError)
 	f.SetOutput(out)
 	f.IntVar(&o.rounds, "rounds", 20, "`number` of rounds")
-	ways := f.String("ways", "kill,freeze,isolate,stop", "comma-separated `ways` to lose the leader; also cut-link, slow-disk, holder or none")
+	ways := f.String("ways", "kill,freeze,isolate,stop", "comma-separated `ways` to lose the leader; also cut-link, slow-disk, holder, start, restart or none")
 	f.DurationVar(&o.observe, "observe", 0, "how long each fault lasts (default 4s; 8s for cut-link, 13s for slow-disk)")
 	if err := f.Parse(args); err != nil {
 		return o, err
