@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/client/internal/standby"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
@@ -31,12 +32,14 @@ type Config struct {
 // Dial returns a client with its own connections, which Close closes. It does not wait for the cluster. It uses
 // WithAddressRotation and clientv3's default logger, but does not log canceled requests. For another logger or other
 // settings, use New.
+//
+// The client connects to two random endpoints, and to others if those fail.
 func Dial(config Config) (*Client, error) {
 	ttl := cmp.Or(config.TTL, DefaultTTL)
 	if len(config.Endpoints) == 0 || ttl < MinTTL {
 		return nil, fmt.Errorf("%w: Dial needs an endpoint and a TTL of at least %v", ErrOption, MinTTL)
 	}
-	settings := WithAddressRotation(clientv3.Config{Endpoints: config.Endpoints, TLS: config.TLS})
+	settings := WithAddressRotation(clientv3.Config{Endpoints: config.Endpoints, TLS: config.TLS, DialOptions: standby.Options()})
 	if config.Credentials != nil {
 		settings = WithCredentials(settings, config.Credentials)
 	}
