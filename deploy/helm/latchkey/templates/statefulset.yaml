@@ -40,7 +40,8 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
   podManagementPolicy: Parallel
   # The updater replaces the pods. Kubernetes would take one even while another is down.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
-  minReadySeconds: 10
+  # Clients need this long to reconnect (docs/performance.md, "Rolling restarts").
+  minReadySeconds: 20
   selector:
     matchLabels: {{- include "latchkey.selector" . | nindent 6 }}
   template:
