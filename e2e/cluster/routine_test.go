@@ -204,3 +204,28 @@ func (c *operated) undoDelete() {
 		c.t.Errorf("restored %v, %v", got, err)
 	}
 }
+
+// The backlog fits neither at the node's start, nor when the quorum comes to depend on the node.
+func TestBacklogDoesNotFillTheDisk(t *testing.T) {
+	t.Parallel()
+	c := startOperated(t)
+	small := c.Nodes[2]
+	survives := func(when string) {
+		t.Helper()
+		if ended, how := small.Ended(8 * time.Second); ended {
+			t.Fatalf("%s, the node exited: %v", when, how)
+		}
+	}
+	c.must(small.Kill())
+	c.must(c.gear.Disks.Fill(2, 15*harness.MiB))
+	value := make([]byte, harness.MiB)
+	for i := range 12 { // few enough to stay in the leader's log
+		_, _ = rand.Read(value)
+		_, err := c.root.Put(c.bound(), fmt.Sprint("a/large", i), string(value))
+		c.must(err)
+	}
+	c.must(small.Launch())
+	survives("while catching up")
+	c.must(errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
+	survives("after two other nodes failed")
+}

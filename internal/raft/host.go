@@ -63,6 +63,8 @@ type HostConfig struct {
 	StateDir string
 	// Budget bounds the space of received snapshots and of the log kept for followers; nil is no bound.
 	Budget *diskspace.Budget
+	// AdmitEntries, if not nil, decides whether a follower has disk space for a message with size bytes of entries.
+	AdmitEntries func(size uint64) bool
 	// MarkJournal durably marks the data directory as one that may hold a journal (docs/design/journal.md). It must
 	// succeed before a journal record is stored, and is called repeatedly and concurrently. If it is nil, the host's
 	// replicas start no journal, but accept one in a snapshot.
@@ -208,7 +210,7 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	if h.cfg.Wire != nil {
 		h.inbox.TransportFactory = wired{
 			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
-			commitLimits: &h.commitLimits,
+			commitLimits: &h.commitLimits, admitEntries: h.cfg.AdmitEntries,
 		}
 	}
 	return config.NodeHostConfig{

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -84,6 +85,7 @@ type wired struct {
 	chunk     raftio.ChunkHandler
 
 	commitLimits *commitLimits
+	admitEntries func(size uint64) bool
 }
 
 var (
@@ -126,7 +128,15 @@ func (t wired) receive(from string, frame []byte) {
 		return
 	}
 	b.Requests = t.pacing.followers.without(raftpb.Replicate, b.Requests)
+	if t.admitEntries != nil {
+		b.Requests = slices.DeleteFunc(b.Requests, t.lacksRoom)
+	}
 	t.handle(b)
+}
+
+// lacksRoom reports whether a message must be dropped because its entries do not fit on the disk. The leader sends them again.
+func (t wired) lacksRoom(m raftpb.Message) bool {
+	return m.Type == raftpb.Replicate && len(m.Entries) > 0 && !t.admitEntries(raftpb.GetEntrySliceSize(m.Entries))
 }
 
 // receiveChunk handles a snapshot chunk, and reports whether it was accepted.

@@ -67,6 +67,8 @@ type Budget struct {
 	// level, reserve and spare are the results of that call.
 	level          atomic.Uint32
 	reserve, spare atomic.Uint64
+
+	entries entryRoom
 }
 
 func (b *Budget) usage() (u vfs.DiskUsage, known bool) {

@@ -53,6 +53,7 @@ func (b *Budget) measureReserve() {
 	if b.Stored != nil {
 		b.reserve.Store(Reserve(u.TotalBytes, b.Stored()))
 	}
+	b.entries.measure(u.AvailBytes)
 	b.spare.Store(less(u.AvailBytes, b.Reserve()))
 }
 
