@@ -3,21 +3,9 @@
 package sim
 
 import (
-	"slices"
 	"testing"
 	"time"
-
-	"google.golang.org/protobuf/encoding/protowire"
 )
-
-// olderReport resets the fields that release 1.1 does not send, in a request that ends with a report.
-func olderReport(request []byte) []byte {
-	request = slices.Clone(request)
-	for field := protowire.Number(7); field <= 11; field++ {
-		request = protowire.AppendVarint(protowire.AppendTag(request, field, protowire.VarintType), 0)
-	}
-	return request
-}
 
 // Node 3 is preferred, and then its disk becomes slow.
 func TestLeaderPolicyWithOlderReports(t *testing.T) {

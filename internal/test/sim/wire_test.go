@@ -5,7 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -187,4 +190,13 @@ func (m mesh) ReachedFor(node uint64) (time.Duration, bool) {
 
 func (m mesh) HostWire(host string) peer.HostWire {
 	return &transport{net: m.p.node.c.net, p: m.p, endpoint: endpoint{m.p.node.id, host == "system"}, dead: &m.p.dead}
+}
+
+// olderReport resets the fields that release 1.1 does not send, in a request that ends with a report.
+func olderReport(request []byte) []byte {
+	request = slices.Clone(request)
+	for field := protowire.Number(7); field <= 11; field++ {
+		request = protowire.AppendVarint(protowire.AppendTag(request, field, protowire.VarintType), 0)
+	}
+	return request
 }
