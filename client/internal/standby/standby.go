@@ -96,7 +96,7 @@ func (p *pool) addLocked(addr resolver.Address) (err error) {
 		return nil
 	}
 	l := &link{addr: addr.Addr}
-	l.conn, err = p.cc.NewSubConn([]resolver.Address{addr}, balancer.NewSubConnOptions{
+	l.conn, err = p.cc.NewSubConn([]resolver.Address{addr}, balancer.NewSubConnOptions{ //nolint:staticcheck // only passing several addresses is deprecated
 		StateListener: func(s balancer.SubConnState) { p.changed(l, s) },
 	})
 	if err == nil {

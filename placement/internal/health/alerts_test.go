@@ -21,6 +21,8 @@ func nearlyAlerting() Survey {
 	s := healthy()
 	p := s.Probes[1]
 	p.Vitals = vitals.Report{Observed: time.Hour, Series: map[vitals.Metric]map[string]series{
+		vitals.FreeSpace: nil, // has no alert
+
 		vitals.IsLeader: {"": {Value: 1}}, vitals.LeaderChanges: {"": {Increase: 4}},
 		vitals.Size: {"": {Value: 80}}, vitals.Quota: {"": {Value: 100}}, vitals.OldestTransaction: {"": {Value: 30}},
 		vitals.Fsyncs:            {vitals.Fast: {Increase: 99}, vitals.Slow: {Increase: 1}},

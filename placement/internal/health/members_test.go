@@ -9,7 +9,7 @@ import (
 func TestMissingFiguresDifferFromZero(t *testing.T) {
 	s := healthy()
 	report := func(node uint64, backupAge float64) {
-		s.Probes[node] = Probe{Vitals: vitals.Report{Version: "1.2.3", Series: map[vitals.Metric]map[string]series{
+		s.Probes[node] = Probe{Vitals: vitals.Report{Version: "1.2.3", Series: map[vitals.Metric]map[string]series{ //nolint:exhaustive // only the free space matters
 			vitals.FreeSpace: {"": {}}, vitals.BackupInterval: {"": {Value: 3600}}, vitals.BackupAge: {"": {Value: backupAge}},
 		}}}
 	}
