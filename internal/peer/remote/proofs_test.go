@@ -46,6 +46,7 @@ var proofs = map[byte]string{
 	methodDisk:          "nothing: it only steers the choice of leaders and holders",
 	methodFitness:       "nothing: it only steers the choice of leaders",
 	methodTakeOver:      "nothing: a campaign is safe at any time",
+	methodPoll:          "nothing: it only starts a campaign, which Raft decides",
 	methodMetered:       "that of methodHolder",
 	methodHolder:        "the wrapped call's proof; a query names the index or revision that it reads at, or has the holder prove it",
 	methodPiece:         "the call whose response it continues",
