@@ -102,10 +102,13 @@ func TestReplicaJoins(t *testing.T) {
 		}
 		// It votes, and can lead: with one more gone there is still a majority.
 		await(t, func() bool { return d.m.get("x") == 6 })
-		if err := a.r.Transfer(4); err != nil {
-			t.Fatal(err)
-		}
-		await(t, func() bool { return d.r.Serving() != 0 })
+		await(t, func() bool { // a target whose Raft state lags its state machine ignores a transfer
+			if err := a.r.Transfer(4); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			return d.r.Serving() != 0
+		})
 		if m := c.members(); len(m.Voters) != 3 || len(m.NonVoting) != 0 || m.Voters[gone.id] != "" {
 			t.Errorf("members %+v", m)
 		}
