@@ -210,7 +210,7 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 	if h.cfg.Wire != nil {
 		h.inbox.TransportFactory = wired{
 			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
-			commitLimits: &h.commitLimits, admitEntries: h.cfg.AdmitEntries,
+			commitLimits: &h.commitLimits, room: newRoomFilter(h.cfg.AdmitEntries, h.durable),
 		}
 	}
 	return config.NodeHostConfig{

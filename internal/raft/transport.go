@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strconv"
 	"sync"
 
@@ -85,7 +84,7 @@ type wired struct {
 	chunk     raftio.ChunkHandler
 
 	commitLimits *commitLimits
-	admitEntries func(size uint64) bool
+	room         *roomFilter
 }
 
 var (
@@ -127,16 +126,8 @@ func (t wired) receive(from string, frame []byte) {
 		t.log.Warn("messages were dropped", slog.String("from", from), slog.String("source", b.SourceAddress), slog.Any("error", err))
 		return
 	}
-	b.Requests = t.pacing.followers.without(raftpb.Replicate, b.Requests)
-	if t.admitEntries != nil {
-		b.Requests = slices.DeleteFunc(b.Requests, t.lacksRoom)
-	}
+	b.Requests = t.room.apply(t.pacing.followers.without(raftpb.Replicate, b.Requests))
 	t.handle(b)
-}
-
-// lacksRoom reports whether a message must be dropped because its entries do not fit on the disk. The leader sends them again.
-func (t wired) lacksRoom(m raftpb.Message) bool {
-	return m.Type == raftpb.Replicate && len(m.Entries) > 0 && !t.admitEntries(raftpb.GetEntrySliceSize(m.Entries))
 }
 
 // receiveChunk handles a snapshot chunk, and reports whether it was accepted.

@@ -3,7 +3,7 @@ package diskspace
 import "sync"
 
 const (
-	// smallEntries is the size of a message that is always admitted, so that releases and deletions can use the last bytes.
+	// smallEntries is the size of a message that is always admitted, so that a current replica can use the last bytes for releases.
 	smallEntries = 16 << 10
 	// entryCopies is how often an entry reaches the disk: in the log, and later in the state.
 	entryCopies = 2
@@ -19,6 +19,8 @@ type entryRoom struct {
 	measured bool
 	// room is the free space that entries may use, and pending the part that admitted ones may still take.
 	room, pending uint64
+	// needed is the room for a dropped message that exceeds all of it, or 0.
+	needed uint64
 }
 
 // measure records the free space. Entries leave the same margin as a snapshot, but at least half of the last bytes.
@@ -28,6 +30,16 @@ func (e *entryRoom) measure(free uint64) {
 	e.measured = true
 	e.room = less(free, max(min(free/2, SnapshotMargin), lastBytes/2))
 	e.pending -= e.pending / settling
+	if e.needed <= e.room {
+		e.needed = 0
+	}
+}
+
+// blocked reports whether a dropped message will not fit until more space is free.
+func (e *entryRoom) blocked() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.needed > 0
 }
 
 // AdmitEntries reports whether a follower has room for a message with size bytes of entries, and if so counts them.
@@ -40,6 +52,9 @@ func (b *Budget) AdmitEntries(size uint64) bool {
 	}
 	pending := e.pending + entryCopies*size
 	if size > smallEntries && pending > e.room {
+		if entryCopies*size > e.room {
+			e.needed = max(e.needed, entryCopies*size)
+		}
 		return false
 	}
 	e.pending = pending

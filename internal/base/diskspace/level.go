@@ -12,7 +12,7 @@ const (
 	Short
 	// Full means that it has used half of the reserve, or three quarters with its temporary files.
 	Full
-	// Exhausted means that only the last few MiB are free.
+	// Exhausted means that only the last few MiB are free, or too few for an entry of the log.
 	Exhausted
 )
 
@@ -37,7 +37,8 @@ func (b *Budget) Measure() (Level, vfs.DiskUsage) {
 	temporary, reserve := max(before, b.Temporary()), b.Reserve()
 	if known {
 		level = max(level, levelOf(u.AvailBytes, temporary, reserve), min(was, levelOf(less(u.AvailBytes, reserve/8), temporary, reserve)))
-		if exhausted(u.AvailBytes, temporary) || was == Exhausted && exhausted(less(u.AvailBytes, lastBytes/2), temporary) {
+		stays := was == Exhausted && exhausted(less(u.AvailBytes, lastBytes/2), temporary)
+		if stays || exhausted(u.AvailBytes, temporary) || b.entries.blocked() {
 			level = Exhausted
 		}
 	}
