@@ -24,16 +24,15 @@ func (m *Member) electLeaders(ctx context.Context) (stop func()) {
 }
 
 // leaderless is startup.Config.Leaderless.
-func (m *Member) leaderless() map[uint64][]uint64 {
-	nodes := make(map[uint64][]uint64)
-	for _, host := range []*raft.Host{m.SystemHost, m.DataHost} {
-		for shardID, voters := range host.LeaderlessShards() {
-			for _, replicaID := range voters {
-				nodes[shardID] = append(nodes[shardID], m.Roster.NodeOf(shardID, replicaID))
-			}
+func (m *Member) leaderless() map[uint64]raft.Electorate {
+	shards := m.SystemHost.LeaderlessShards()
+	maps.Copy(shards, m.DataHost.LeaderlessShards())
+	for shardID, electorate := range shards {
+		for i, replicaID := range electorate.Voters {
+			electorate.Voters[i] = m.Roster.NodeOf(shardID, replicaID)
 		}
 	}
-	return nodes
+	return shards
 }
 
 // poll is startup.Config.Poll.

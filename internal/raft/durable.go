@@ -84,10 +84,13 @@ func (d *durableLogs) pending(m *raftpb.Message) <-chan struct{} {
 }
 
 // lastIndex returns the index of a shard's last durable entry.
-func (d *durableLogs) lastIndex(shardID uint64) uint64 {
+func (d *durableLogs) lastIndex(shardID uint64) uint64 { return d.end(shardID).Index }
+
+// end returns a shard's durable term and the index of its last durable entry.
+func (d *durableLogs) end(shardID uint64) Position {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.ends[shardID].Index
+	return d.ends[shardID]
 }
 
 // nextSave returns a channel that the next save of any shard closes.

@@ -65,6 +65,8 @@ type Replica struct {
 	snapshotIndex atomic.Uint64
 	// droppedLogWarned is when warnOfDroppedLog last logged. Only the host's tick uses it.
 	droppedLogWarned time.Time
+	// polled caches the result of lastEntry.
+	polled atomic.Pointer[polledEntry]
 	// recovered caches a true result of Recovered, which is permanent.
 	recovered atomic.Bool
 

@@ -24,7 +24,7 @@ const (
 type Config struct {
 	// Leaderless returns the voters' nodes for each local shard without a known leader. All nodes list them in one order.
 	// A voter on an unknown node is 0.
-	Leaderless func() map[uint64][]uint64
+	Leaderless func() map[uint64]raft.Electorate
 	// Poll calls raft.Host.ServePolls on a node, which may be this one.
 	Poll func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error)
 	// Timeout bounds a call of Poll.
@@ -64,7 +64,7 @@ func Elect(ctx context.Context, c Config) {
 }
 
 // round polls each voter that has no poll in flight, so that a silent node delays no other.
-func (p *poller) round(ctx context.Context, shards map[uint64][]uint64) {
+func (p *poller) round(ctx context.Context, shards map[uint64]raft.Electorate) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for node, polls := range p.pollsLocked(shards) {
@@ -76,9 +76,10 @@ func (p *poller) round(ctx context.Context, shards map[uint64][]uint64) {
 }
 
 // pollsLocked returns the next polls for each node, with the nominations that are due. p.mu must be held.
-func (p *poller) pollsLocked(shards map[uint64][]uint64) map[uint64][]raft.Poll {
+func (p *poller) pollsLocked(shards map[uint64]raft.Electorate) map[uint64][]raft.Poll {
 	polls, idleSince := make(map[uint64][]raft.Poll), make(map[uint64]time.Time)
-	for shardID, voters := range shards {
+	for shardID, electorate := range shards {
+		voters := electorate.Voters
 		if len(voters) < 2 {
 			continue // a sole voter campaigns by itself
 		}
@@ -99,7 +100,7 @@ func (p *poller) pollsLocked(shards map[uint64][]uint64) map[uint64][]raft.Poll 
 		}
 		due := len(responses) == len(voters) || time.Since(since) >= grace
 		for _, node := range voters {
-			poll := raft.Poll{ShardID: shardID}
+			poll := raft.Poll{ShardID: shardID, Membership: electorate.Membership}
 			if due && node == nominee {
 				poll.Nominate = term
 			}

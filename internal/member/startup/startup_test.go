@@ -14,6 +14,14 @@ func idle(term, logTerm, logIndex uint64) raft.Standing {
 	return raft.Standing{Idle: true, Term: term, LogTerm: logTerm, LogIndex: logIndex}
 }
 
+const membership = 7
+
+func leaderless(shardID uint64, voters ...uint64) func() map[uint64]raft.Electorate {
+	return func() map[uint64]raft.Electorate {
+		return map[uint64]raft.Electorate{shardID: {Membership: membership, Voters: voters}}
+	}
+}
+
 func TestNomination(t *testing.T) {
 	const shardID = 4
 	type nomination struct {
@@ -41,9 +49,9 @@ func TestNomination(t *testing.T) {
 				began := time.Now()
 				Elect(ctx, Config{
 					Timeout:    time.Minute,
-					Leaderless: func() map[uint64][]uint64 { return map[uint64][]uint64{shardID: {1, 2, 3}} },
+					Leaderless: leaderless(shardID, 1, 2, 3),
 					Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
-						if term := polls[0].Nominate; term != 0 {
+						if term := polls[0].Nominate; term != 0 && polls[0].Membership == membership {
 							first.Do(func() { got = nomination{node, term, time.Since(began) >= grace} })
 						}
 						if standing, ok := tc.responses[node]; ok {
@@ -68,7 +76,7 @@ func TestOldResponseNominatesNobody(t *testing.T) {
 		began := time.Now()
 		Elect(ctx, Config{
 			Timeout:    time.Minute,
-			Leaderless: func() map[uint64][]uint64 { return map[uint64][]uint64{3: {1, 2, 0}} },
+			Leaderless: leaderless(3, 1, 2, 0),
 			Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
 				if polls[0].Nominate != 0 {
 					t.Errorf("node %d was nominated, although the other has fallen silent", node)

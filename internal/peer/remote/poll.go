@@ -12,7 +12,7 @@ const methodPoll byte = 130
 
 // The shortest encodings of a poll, and of a standing with its shard ID, in bytes.
 const (
-	minPollBytes     = 2
+	minPollBytes     = 3
 	minStandingBytes = 5
 )
 
@@ -22,6 +22,7 @@ func Poll(ctx context.Context, mesh Mesh, node uint64, polls []raft.Poll) (map[u
 	for _, p := range polls {
 		request = binary.AppendUvarint(request, p.ShardID)
 		request = binary.AppendUvarint(request, p.Nominate)
+		request = binary.AppendUvarint(request, p.Membership)
 	}
 	r, err := ask(ctx, mesh, node, request)
 	if err != nil {
@@ -36,7 +37,9 @@ func Poll(ctx context.Context, mesh Mesh, node uint64, polls []raft.Poll) (map[u
 }
 
 func (s *Server) poll(_ context.Context, _ byte, r *reader) ([]byte, error) {
-	polls := list(r, r.count(minPollBytes), func() raft.Poll { return raft.Poll{ShardID: r.uvarint(), Nominate: r.uvarint()} })
+	polls := list(r, r.count(minPollBytes), func() raft.Poll {
+		return raft.Poll{ShardID: r.uvarint(), Nominate: r.uvarint(), Membership: r.uvarint()}
+	})
 	if err := r.done(); err != nil {
 		return nil, err
 	}

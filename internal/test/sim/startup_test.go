@@ -70,7 +70,8 @@ func TestStartingNodeDeposesNoLeader(t *testing.T) {
 		var late []raft.Poll
 		for _, id := range c.shards() {
 			before[id] = c.node(1).replica(id).Leader()
-			late = append(late, raft.Poll{ShardID: id, Nominate: before[id].Term})
+			membership, _ := c.node(1).replica(id).Voters()
+			late = append(late, raft.Poll{ShardID: id, Nominate: before[id].Term, Membership: membership})
 		}
 		if err := c.nodes[2].die(false, c.rnd); err != nil {
 			c.tb.Fatal(err)
