@@ -27,6 +27,8 @@ type replicaWatch struct {
 	withdrawals map[uint64]*withdrawal
 	// lags track the progress of the other replicas, by shard ID.
 	lags map[uint64]lag
+	// owed has, by shard ID, the index with which a replica has caught up after its start, a pause or a snapshot.
+	owed map[uint64]uint64
 	// withdrawn and paused are the sets that are in effect.
 	withdrawn, paused map[uint64]bool
 }
@@ -56,7 +58,9 @@ func (s *service) exhausted() bool {
 
 // WatchSpace starts a replicaWatch.
 func (s *service) WatchSpace(ctx context.Context) {
-	w := &replicaWatch{service: s, level: s.space(), withdrawals: make(map[uint64]*withdrawal), lags: make(map[uint64]lag)}
+	w := &replicaWatch{
+		service: s, level: s.space(), withdrawals: make(map[uint64]*withdrawal), lags: make(map[uint64]lag), owed: make(map[uint64]uint64),
+	}
 	state := s.node.Cluster.State()
 	for id := range state.Shards {
 		// There are no reports yet, and catching up until the first one could take the last free bytes.
@@ -64,6 +68,7 @@ func (s *service) WatchSpace(ctx context.Context) {
 			w.withdrawals[id] = &withdrawal{paused: true}
 		}
 	}
+	s.recovering.Store(len(w.withdrawals) > 0)
 	w.apply()
 	s.c.Go(func() { periodic.Run(ctx, s.c.Election/spaceRounds, w.round) })
 }
@@ -76,6 +81,8 @@ func (w *replicaWatch) round() {
 	state := w.node.Cluster.State()
 	maps.DeleteFunc(w.withdrawals, func(id uint64, _ *withdrawal) bool { return !w.stores(state, id) })
 	maps.DeleteFunc(w.lags, func(id uint64, _ lag) bool { return !w.stores(state, id) })
+	maps.DeleteFunc(w.owed, func(id, _ uint64) bool { return !w.stores(state, id) })
+	recovering := false
 	for id, d := range w.replicas.Running() {
 		if !w.stores(state, id) {
 			continue
@@ -84,7 +91,11 @@ func (w *replicaWatch) round() {
 			w.advance(d.Replica(), state.Holders(id))
 		}
 		w.withdrawIfStuck(state, d.Replica())
+		if behind := w.owes(d.Replica()); behind && w.withdrawals[id] != nil {
+			recovering = true
+		}
 	}
+	w.recovering.Store(recovering)
 	w.apply()
 }
 
@@ -111,8 +122,8 @@ func (w *replicaWatch) advance(r *raft.Replica, voters []uint64) {
 			*x = withdrawal{}
 		}
 	case !full || !spared(report.Healthy):
-		// A replica that is behind also returns if no other node is known to serve the shard.
-		servedElsewhere := report.Recent() || w.reaches(report.Node)
+		// A replica that is behind also returns if it is the only one that this node can read.
+		servedElsewhere := report.Recent() || slices.ContainsFunc(voters, func(node uint64) bool { return node != w.c.Self && w.reaches(node) })
 		if !r.AwaitsSnapshot() && (r.Applied() >= report.Applied || !servedElsewhere) {
 			delete(w.withdrawals, id)
 		}

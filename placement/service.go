@@ -38,6 +38,8 @@ type service struct {
 	leaving atomic.Bool
 	// running is set by Run.
 	running atomic.Bool
+	// recovering is set by the replicaWatch.
+	recovering atomic.Bool
 	// fitEpoch is the epoch of this node's condition. It and older change at any time.
 	fitEpoch atomic.Int64
 	older    olderPeers

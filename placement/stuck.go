@@ -39,6 +39,21 @@ func (w *replicaWatch) withdrawIfStuck(state *system.State, r *raft.Replica) {
 	}
 }
 
+// owes reports whether a replica has yet to catch up after its start, a pause or a snapshot, and updates w.owed.
+func (w *replicaWatch) owes(r *raft.Replica) bool {
+	id := r.ShardID()
+	report, _ := w.c.Board.Shard(id)
+	stopped := w.exhausted() || r.AwaitsSnapshot()
+	if _, known := w.owed[id]; report.Fresh() && (stopped || !known) {
+		w.owed[id] = report.Applied
+	}
+	index, known := w.owed[id]
+	return stopped || !known || r.Applied() < index
+}
+
+// Recovering reports whether a withdrawn replica has yet to catch up after its start, a pause or a snapshot.
+func (s *service) Recovering() bool { return s.recovering.Load() }
+
 // delaysRequests reports whether requests wait for a follower, although other nodes could serve them.
 func (w *replicaWatch) delaysRequests(state *system.State, r *raft.Replica) bool {
 	layout := w.replicas.Layout()

@@ -43,7 +43,7 @@ func (m maintenance) AwaitCaughtUp(ctx context.Context) error {
 	if err := m.node.member.CheckJoined(); err != nil {
 		return err
 	}
-	if len(m.node.replicas.Layout().Withdrawn) > 0 {
+	if m.node.member.Placement.Recovering() {
 		return errWithdrawn
 	}
 	if err := m.node.replicas.AwaitServing(ctx); err != nil {

@@ -22,6 +22,9 @@ type Service interface {
 	// WatchSpace protects a full disk and withdraws stuck replicas until ctx ends.
 	// The replicas must not have been started, so that they can start paused.
 	WatchSpace(ctx context.Context)
+	// Recovering reports whether a withdrawn replica has yet to catch up after its start, a pause or a snapshot.
+	// It is false for a replica that only lags, which can happen on all nodes at once.
+	Recovering() bool
 	// StartDrivers starts resharding, the reports and the placement driver. The replicas must have been started.
 	// The Driver is nil with Config.ManualPlacement.
 	StartDrivers() (Resharder, *reports.Reporter, Driver)

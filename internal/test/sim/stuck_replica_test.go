@@ -146,3 +146,40 @@ func TestStuckReplicaReturnsInAPartition(t *testing.T) {
 		}
 	})
 }
+
+// A node that has seen newer state cannot read from its stuck replica, so it must keep using the other survivor.
+func TestStuckReplicaStaysWithdrawnBesideAnother(t *testing.T) {
+	withShortLogs(t, nil, func(c *cluster) {
+		p := c.node(3)
+		p.put(c.tb, "a", "")
+		c.withholdEntries()
+		rev := p.put(c.tb, "a", "")
+		c.cutPower(1)
+		time.Sleep(10 * time.Second)
+		resp, err := p.router.Range(c.ctx, &pb.RangeRequest{Key: []byte("a"), Serializable: true})
+		if err != nil || resp.Kvs[0].ModRevision != rev {
+			c.tb.Errorf("read %v, %v", resp, err)
+		}
+	})
+}
+
+// Under overload, each node can lag in some shard. If that failed readiness, a load balancer would have no node left.
+func TestLagFailsReadinessOnlyAfterAStart(t *testing.T) {
+	withDisks(t, options{splits: fourShards}, func(c *cluster) {
+		check := func(when string, want bool) {
+			p := c.node(3)
+			if withdrawn, got := p.local.Layout().Withdrawn[shardA], p.member.Placement.Recovering(); !withdrawn || got != want {
+				c.tb.Errorf("%s: withdrawn %v, recovering %v", when, withdrawn, got)
+			}
+		}
+		time.Sleep(2 * time.Second)
+		c.withholdEntries()
+		check("after a lag", false)
+		c.cutPower(3)
+		if err := c.nodes[2].restart(c.ctx); err != nil {
+			c.tb.Fatal(err)
+		}
+		time.Sleep(4 * time.Second)
+		check("after a restart", true)
+	})
+}
