@@ -15,6 +15,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
 
@@ -94,6 +96,26 @@ func TestTokenRevokedWhileANodeIsDown(t *testing.T) {
 		if m.acceptsToken(revoked) || !m.acceptsToken(kept) {
 			t.Errorf("%s accepts the revoked token: %v, the other: %v", m.name, m.acceptsToken(revoked), m.acceptsToken(kept))
 		}
+	}
+}
+
+// A backup can predate a revocation, so it must not bring tokens back.
+func TestRestoreEndsAllTokens(t *testing.T) {
+	t.Parallel()
+	from, to := newCluster(t, 1), newCluster(t, 1)
+	old, _ := from.startWithLogins()
+	file := saved(t, from.machines[0].node)
+	from.stop(from.machines...)
+
+	m := to.machines[0]
+	cfg, err := config.Parse(m.flags, nil)
+	check(t, err)
+	check(t, Restore(cfg, m.state, copyOf(file), datadir.Restore{}))
+	to.start(m)
+	fresh, err := m.node.router.Login(t.Context(), auth.Root, "fresh")
+	check(t, err)
+	if m.acceptsToken(old) || !m.acceptsToken(fresh) {
+		t.Errorf("the node accepts the old token: %v, a new one: %v", m.acceptsToken(old), m.acceptsToken(fresh))
 	}
 }
 
