@@ -38,6 +38,7 @@ func Check(s Survey, stop []uint64) *latchkeyv1.ClusterCheck {
 		g := groupOf(s.State, s.Probes, id)
 		c.checkShard(g)
 		c.checkStop(g, stop)
+		c.checkSpaceAfterStop(g, stop)
 		if id == shardmap.SystemShard && s.State.Placement.SystemVoters != 0 {
 			systemVoters = namesOf(s.State, g.voters)
 		}
@@ -122,9 +123,10 @@ func (c *checking) checkShard(g *group) {
 			"start "+list(names)+"; if their data is lost or they wait with empty directories, see latchkey recover --help", names)
 	case have < need:
 		c.problems.addShard(g.shard, fmt.Sprintf("no leader or too far behind, with %d of %d voters caught up", have, len(g.voters)),
-			"wait for an election; if this lasts, check the logs, disks and links of "+list(missing), missing)
+			c.spaceFirst(g, "wait for an election; if this lasts, check the logs, disks and links of "+list(missing)), missing)
 	case len(missing) > 0:
-		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d voters caught up", have, len(g.voters)), c.bringBack(missing), missing)
+		c.problems.addShard(g.shard, fmt.Sprintf("under-replicated, with %d of %d voters caught up", have, len(g.voters)),
+			c.spaceFirst(g, c.bringBack(missing)), missing)
 	case have < want:
 		remedy, pending := "see latchkey placement plan", namesOf(c.State, without(c.State.Holders(g.shard), g.voters))
 		if len(pending) > 0 {
