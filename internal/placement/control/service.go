@@ -19,12 +19,6 @@ import (
 type Service interface {
 	// Open returns the set of data replicas, which then owns n.DataHost. The caller starts and closes the set.
 	Open(n Node) ReplicaSet
-	// WatchSpace protects a full disk and withdraws stuck replicas until ctx ends.
-	// The replicas must not have been started, so that they can start paused.
-	WatchSpace(ctx context.Context)
-	// Recovering reports whether a withdrawn replica has yet to catch up after its start, a pause or a snapshot.
-	// It is false for a replica that only lags, which can happen on all nodes at once.
-	Recovering() bool
 	// StartDrivers starts resharding, the reports and the placement driver. The replicas must have been started.
 	// The Driver is nil with Config.ManualPlacement.
 	StartDrivers() (Resharder, *reports.Reporter, Driver)
@@ -41,8 +35,19 @@ type Service interface {
 	// the probes, the nodes that are to be stopped together. Check returns only the errors of stop.
 	Check(ctx context.Context, stop func(*system.State) ([]uint64, error)) (*latchkeyv1.ClusterCheck, error)
 
+	ReplicaWatch
 	Leadership
 	PeerCalls
+}
+
+// ReplicaWatch is the part of a Service that pauses and withdraws replicas.
+type ReplicaWatch interface {
+	// WatchSpace protects a full disk and withdraws stuck replicas until ctx ends.
+	// The replicas must not have been started, so that they can start paused.
+	WatchSpace(ctx context.Context)
+	// Recovering reports whether a withdrawn replica has yet to catch up after its start, a pause or a snapshot.
+	// It is false for a replica that only lags, which can happen on all nodes at once.
+	Recovering() bool
 }
 
 // Leadership is the part of a Service that moves leaders.

@@ -26,7 +26,8 @@ func TestCheckWithFullDisks(t *testing.T) {
 		s := healthy()
 		for node, level := range c.levels {
 			p := s.Probes[node]
-			p.Vitals.Series = map[vitals.Metric]map[string]series{vitals.SpaceLevel: {"": {Value: float64(level)}}}
+			p.Vitals.Series = make(map[vitals.Metric]map[string]series)
+			p.Vitals.Series[vitals.SpaceLevel] = map[string]series{"": {Value: float64(level)}}
 			s.Probes[node] = p
 		}
 		for _, node := range c.behind {
