@@ -32,6 +32,7 @@ func withIdleReplica(t *testing.T, fn func(nd *testNode, disk *readCounter)) {
 		nd.faults = disk
 		c.start(nd)
 		time.Sleep(time.Second)
+		synctest.Wait() // a pre-vote at this instant also reads the log
 		fn(nd, disk)
 	})
 }
