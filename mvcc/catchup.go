@@ -102,6 +102,8 @@ func (c *catchUp) runRecords() (err error) {
 func (c *catchUp) room(rev int64) bool {
 	switch {
 	case c.full:
+	case c.w.removed.Load():
+		c.full = true // possibly within a revision, but the caller drops the batch of a removed watcher
 	case c.quick:
 		c.full = c.work >= c.s.scanLimits.quick
 		c.discard = c.full

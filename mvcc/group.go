@@ -123,6 +123,7 @@ func (g *Group) removeLocked(w *watcher) {
 		g.s.hub.removeLocked(w)
 	}
 	w.setStateLocked(watcherRemoved)
+	w.removed.Store(true)
 	if w.deferred {
 		g.pacer.Recheck()
 	}

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -88,6 +89,8 @@ type watcher struct {
 	opts  WatchOptions
 	// point is set if span is a single key.
 	point bool
+	// removed mirrors watcherRemoved for a running read of history, which does not hold hub.mu.
+	removed atomic.Bool
 
 	state watcherState
 	// min is the first revision that a synced watcher accepts. Earlier ones are already read or precede its start.

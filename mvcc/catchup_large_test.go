@@ -1,0 +1,40 @@
+package mvcc
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// deleteMany puts n keys under p/, and returns the revision that deletes all of them.
+func deleteMany(t *testing.T, e *env, n int, value string) int64 {
+	t.Helper()
+	puts := new(pb.TxnRequest)
+	for i := range n {
+		puts.Success = append(puts.Success, opPut(fmt.Sprint("p/", i), value))
+	}
+	all := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("p/"), RangeEnd: []byte("p0")}}
+	for _, txn := range []*pb.TxnRequest{puts, {Success: []*pb.RequestOp{{Request: all}}}} {
+		if _, err := e.txn(txn); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return e.s.Rev()
+}
+
+// A step holds a slot of the history budget, and no limit ends it within a revision.
+func TestClosingAGroupEndsItsReadWithinARevision(t *testing.T) {
+	e := memEnv(t)
+	rev, g := deleteMany(t, e, 1000, "value"), e.s.NewGroup()
+	g.Add(1, WatchOptions{Key: []byte("p/"), End: []byte("p0"), Start: rev, PrevKV: true})
+	c := catchUp{s: e.s, w: g.watchers[1], from: rev, to: rev}
+	if !c.room(rev) {
+		t.Fatal("the read did not enter the revision")
+	}
+	g.Close()
+	if err := c.run(e.s.state.Load().journal); err != nil || len(c.events) > 0 {
+		t.Errorf("read %d events after the close: %v", len(c.events), err)
+	}
+}
