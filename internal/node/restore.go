@@ -26,7 +26,8 @@ const etcdMarker = "\x00etcd"
 
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
 // has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
-// for which it was called otherwise are of different clusters.
+// for which it was called otherwise are of different clusters. It reads its copy of the backup through fsys,
+// and converts it into the tables of the node's state.
 func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
 	of.Splits = c.InitialSplits
 	suffix := ""
@@ -37,7 +38,11 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	if err != nil {
 		return err
 	}
-	return datadir.Make(fsys, c.DataDir, write, identity)
+	return datadir.Make(fsys, c.DataDir, write, identity, func(dir *datadir.Dir) error {
+		return readBackup(fsys, dir, func(r io.Reader, size int64) error {
+			return tablesOf(fsys, dir).Write(r, size, stateOptions(fsys, pebbleLogger{log: slog.New(slog.DiscardHandler)}, 0))
+		})
+	})
 }
 
 // prepareRestore returns the arguments of datadir.Make. The identity's salt ends in suffix.
@@ -85,7 +90,7 @@ func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 }
 
 // loadBackup makes the state that a restored node begins with, in its first start.
-func (n *Node) loadBackup(o *Options) (err error) {
+func (n *Node) loadBackup(o *Options) error {
 	id := n.dir.Identity()
 	if id.Restore == nil {
 		return nil
@@ -101,7 +106,35 @@ func (n *Node) loadBackup(o *Options) (err error) {
 		n.log.Warn("this directory was restored with fewer members than --initial-cluster lists, so the others are not in its cluster; "+
 			"to form one cluster, restore again on every node with that --initial-cluster", slog.Int("members", max(len(id.Nodes), 1)))
 	}
-	f, err := o.StateFS.Open(n.dir.Backup())
+	tables := tablesOf(o.StateFS, n.dir)
+	switch err := tables.Ingest(n.state, n.dir.Temp()); {
+	case err == nil:
+		return nil
+	case !errors.Is(err, restore.ErrNoTables):
+		n.log.Warn("cannot use the tables that the restore prepared; loading its backup instead", slog.String("error", err.Error()))
+	}
+	err := readBackup(o.StateFS, n.dir, func(r io.Reader, size int64) error {
+		n.log.Info("loading the restored backup", slog.Int64("bytes", size))
+		return restore.Load(n.state, r, size, tables.Options)
+	})
+	if err != nil {
+		return err
+	}
+	return n.state.Flush()
+}
+
+// tablesOf describes the initial state of a restored directory.
+func tablesOf(fsys vfs.FS, dir *datadir.Dir) *restore.Tables {
+	id := dir.Identity()
+	return &restore.Tables{FS: fsys, Dir: dir.Tables(), Backup: id.Salt, Options: restore.Options{
+		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits, Omitted: id.Restore.Plan.Omitted(id.NodeID), NoQuotas: id.Restore.NoQuotas,
+		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,
+	}}
+}
+
+// readBackup passes the backup of a restored directory to load.
+func readBackup(fsys vfs.FS, dir *datadir.Dir, load func(r io.Reader, size int64) error) (err error) {
+	f, err := fsys.Open(dir.Backup())
 	if err != nil {
 		return fmt.Errorf("open backup: %w", err)
 	}
@@ -110,15 +143,10 @@ func (n *Node) loadBackup(o *Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("open backup: %w", err)
 	}
-	n.log.Info("loading the restored backup", slog.Int64("bytes", info.Size()))
-	err = restore.Load(n.state, f, info.Size(), restore.Options{
-		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits, Omitted: id.Restore.Plan.Omitted(id.NodeID), NoQuotas: id.Restore.NoQuotas,
-		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,
-	})
-	if err != nil {
+	if err := load(f, info.Size()); err != nil {
 		return fmt.Errorf("load backup: %w", err)
 	}
-	return n.state.Flush()
+	return nil
 }
 
 // firstRevision returns system.Config.FirstRevision.

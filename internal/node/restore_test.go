@@ -219,7 +219,13 @@ func TestRestoredStarts(t *testing.T) {
 
 	state = vfs.NewMem()
 	file[len(file)/2] ^= 1
-	check(t, Restore(parsed(t), state, copyOf(file), datadir.Restore{}))
+	if err := Restore(parsed(t), state, copyOf(file), datadir.Restore{}); !errors.Is(err, backup.ErrDamaged) {
+		t.Errorf("restored a damaged backup: %v", err)
+	}
+	// Release 1.1 leaves the check to the first start.
+	write, identity, err := prepareRestore(parsed(t), copyOf(file), datadir.Restore{}, "")
+	check(t, err)
+	check(t, datadir.Make(state, "/latchkey", write, identity))
 	refused(backup.ErrDamaged)
 	refused(backup.ErrDamaged)
 	check(t, state.Remove("/latchkey/node.json"))

@@ -43,9 +43,17 @@ const batchBytes = 4 << 20
 
 // Load writes the state of all replicas of a node, where none has been opened, from a backup of
 // size bytes. It is durable when db has been flushed. After an error what is there is of no use.
-func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
-	l := &loader{db: db, batch: db.NewBatch(), discarded: db.NewBatch(), pieces: shardmap.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New()}
-	defer func() { _, _ = l.batch.Close(), l.discarded.Close() }()
+func Load(db *pebble.DB, r io.Reader, size int64, o Options) error {
+	return load(db, r, size, o, func(keys *pebble.Batch) error { return keys.Commit(pebble.NoSync) })
+}
+
+// load is Load that passes the keys to writeKeys, in the order of the backup. All other records go to db.
+func load(db *pebble.DB, r io.Reader, size int64, o Options, writeKeys func(*pebble.Batch) error) error {
+	l := &loader{
+		batch: db.NewBatch(), keyBatch: db.NewBatch(), discarded: db.NewBatch(), writeKeys: writeKeys,
+		pieces: shardmap.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New(),
+	}
+	defer func() { _, _, _ = l.batch.Close(), l.keyBatch.Close(), l.discarded.Close() }()
 	for i := range len(o.Splits) + 1 {
 		id := shardmap.FirstDataShard + uint64(i)
 		prefix := raft.Prefix(id, o.ReplicaID)
@@ -53,9 +61,9 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		if err != nil {
 			return err
 		}
-		l.shards[id] = &dataShard{id: id, leases: leases, keys: mvcc.NewRestorer(prefix), batch: l.batch}
+		l.shards[id] = &dataShard{id: id, leases: leases, keys: mvcc.NewRestorer(prefix), batch: l.batch, keyBatch: l.keyBatch}
 		if o.Omitted[id] {
-			l.shards[id].batch = l.discarded
+			l.shards[id].batch, l.shards[id].keyBatch = l.discarded, l.discarded
 		}
 	}
 	var quotas quota.Table
@@ -64,6 +72,9 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) (err error) {
 		Quota: func(q quota.Quota) { quotas = quotas.With(q) },
 	})
 	if err != nil {
+		return err
+	}
+	if err := writeKeys(l.keyBatch); err != nil {
 		return err
 	}
 	if o.NoQuotas {
@@ -112,12 +123,15 @@ type dataShard struct {
 	id     uint64
 	leases *lease.Table
 	keys   *mvcc.Restorer
-	batch  *pebble.Batch
+	// batch and keyBatch are the loader's, or its discarded batch.
+	batch, keyBatch *pebble.Batch
 }
 
 type loader struct {
-	db     *pebble.DB
-	batch  *pebble.Batch
+	// keyBatch has the keys that writeKeys has not got yet, and batch all other records.
+	batch, keyBatch *pebble.Batch
+	writeKeys       func(*pebble.Batch) error
+
 	pieces shardmap.Map
 	shards map[uint64]*dataShard
 	users  *auth.State
@@ -168,7 +182,7 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 		return fmt.Errorf("%w: key %q has revision %d", backup.ErrDamaged, kv.Key, kv.ModRevision)
 	}
 	s := l.owner(keys.Positions(keys.Point(kv.Key)))
-	if err := s.keys.Put(s.batch, kv); err != nil {
+	if err := s.keys.Put(s.keyBatch, kv); err != nil {
 		return err
 	}
 	if kv.Lease != 0 {
@@ -179,13 +193,13 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 		}
 	}
 	l.discarded.Reset()
-	if l.batch.Len() < batchBytes {
+	if l.keyBatch.Len() < batchBytes {
 		return nil
 	}
-	if err := l.batch.Commit(pebble.NoSync); err != nil {
+	if err := l.writeKeys(l.keyBatch); err != nil {
 		return err
 	}
-	l.batch.Reset()
+	l.keyBatch.Reset()
 	return nil
 }
 

@@ -6,7 +6,7 @@
 //	raft/         the Raft logs, one directory a host
 //	state/        the state of all replicas
 //	tmp/          files that no restart keeps
-//	restore/      the backup that the node begins with, until its first start has loaded it
+//	restore/      the backup that the node begins with and its tables, until the first start
 //	predecessor.json  evidence of an earlier cluster, until the node has one
 //	repair.json   the state of automatic repairs
 //	auto-restored the time of an automatic restore

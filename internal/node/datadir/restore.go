@@ -18,6 +18,8 @@ import (
 const (
 	restoreDir = "restore"
 	backupFile = "backup"
+	// tablesDir is in restoreDir. Earlier releases ignore it, and remove it with the backup.
+	tablesDir = "tables"
 	// unfinishedRestore describes a directory with a backup but no identity.
 	unfinishedRestore = "holds a restore that has not finished; if it was interrupted, empty the directory and restore again"
 )
@@ -66,10 +68,10 @@ func (d *Dir) ForgetNewSettings() error {
 	return d.write()
 }
 
-// Make makes the directory of a node that begins with a backup, which save writes. The first
-// start loads it, and begins with it anew if it is cut. identity returns the node's, whose Restore is set, by the
-// SHA-256 of the backup. After an error nothing new is there.
-func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(sum []byte) Identity) (err error) {
+// Make creates the directory of a node that begins with a backup, which save writes. identity returns the node's
+// identity, with Restore set, for the SHA-256 of the backup. The steps then run before the identity is stored, and may
+// write Tables. After an error, Make removes all that it has created.
+func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(sum []byte) Identity, steps ...func(*Dir) error) (err error) {
 	there, err := fsys.List(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read data directory: %w", err)
@@ -85,8 +87,7 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 	sum, err := d.makeBackup(d.Backup(), save)
 	if err == nil {
 		d.id = identity(sum)
-		// Last: without it no node starts where the backup lies.
-		err = d.write()
+		err = d.commitRestore(steps)
 	}
 	if err == nil {
 		return nil
@@ -97,6 +98,16 @@ func Make(fsys vfs.FS, path string, save func(io.Writer) error, identity func(su
 		}
 	}
 	return err
+}
+
+// commitRestore writes the identity last, because no node starts on a restore without it.
+func (d *Dir) commitRestore(steps []func(*Dir) error) error {
+	for _, step := range steps {
+		if err := step(d); err != nil {
+			return err
+		}
+	}
+	return d.write()
 }
 
 // refuseUsed rejects a restore into a directory with these entries, unless it is empty.
@@ -150,7 +161,10 @@ func (h *hashed) Write(p []byte) (int, error) {
 	return h.to.Write(h.buf)
 }
 
-// Backup returns the file that the first start loads.
+// Tables returns the directory with the state that a restore has prepared for the first start.
+func (d *Dir) Tables() string { return d.fs.PathJoin(d.path, restoreDir, tablesDir) }
+
+// Backup returns the file that the first start loads if it cannot use Tables.
 func (d *Dir) Backup() string { return d.fs.PathJoin(d.path, restoreDir, backupFile) }
 
 // removeBackup removes the backup that has been loaded.

@@ -39,9 +39,14 @@ func discardRestore(fsys vfs.FS, path string) error {
 	if err != nil || !slices.Contains(names, restoreDir) || slices.ContainsFunc(names, other) {
 		return err
 	}
+	tables := fsys.PathJoin(restoreDir, tablesDir)
 	// The identity goes first, so that a crash leaves an unfinished restore.
-	for _, name := range []string{identityFile, identityFile + newSuffix, fsys.PathJoin(restoreDir, backupFile), restoreDir} {
-		if err := fsys.Remove(fsys.PathJoin(path, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, name := range []string{identityFile, identityFile + newSuffix, fsys.PathJoin(restoreDir, backupFile), tables, restoreDir} {
+		remove := fsys.Remove // it keeps a directory with unknown files
+		if name == tables {
+			remove = fsys.RemoveAll
+		}
+		if err := remove(fsys.PathJoin(path, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if err := fsync.Dir(fsys, path); err != nil {

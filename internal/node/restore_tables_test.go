@@ -1,0 +1,109 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	raftvfs "github.com/lni/vfs"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/node/datadir"
+)
+
+const restoredTables = "/latchkey/restore/tables/"
+
+// The first start reads the backup only if the restore's tables are missing or damaged.
+func TestFirstStartUsesRestoredTables(t *testing.T) {
+	t.Parallel() // most of the time it waits
+	c := &crashable{t: t, node: startNode(t, vfs.NewMem(), raftvfs.NewMem())}
+	fill(c)
+	want, err := c.everything(0)
+	check(t, err)
+	users, err := c.node.router.ConfirmUsers(t.Context())
+	check(t, err)
+	file := saved(t, c.node)
+	c.stop()
+
+	rewrite := func(name string, change func([]byte) []byte) func(vfs.FS) error {
+		return func(disk vfs.FS) error {
+			f, err := disk.Open(restoredTables + name)
+			check(t, err)
+			content, err := io.ReadAll(f)
+			check(t, errors.Join(err, f.Close()))
+			f, err = disk.Create(restoredTables+name, vfs.WriteCategoryUnspecified)
+			check(t, err)
+			_, err = f.Write(change(content))
+			return errors.Join(err, f.Close())
+		}
+	}
+	zeroed := func(b []byte) []byte { return make([]byte, len(b)) }
+	for name, damage := range map[string]func(vfs.FS) error{
+		"intact":                  nil,
+		"restored by release 1.1": func(disk vfs.FS) error { return disk.RemoveAll("/latchkey/restore/tables") },
+		"missing table":           func(disk vfs.FS) error { return disk.Remove(restoredTables + "restored-0.sst") },
+		"truncated table":         rewrite("restored-0.sst", func(b []byte) []byte { return b[:len(b)/2] }),
+		"damaged last table":      rewrite("restored-1.sst", zeroed),
+		"damaged index":           rewrite("index.json", zeroed),
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := vfs.NewMem()
+			check(t, Restore(parsed(t, "--initial-splits=b,c,d"), disk, copyOf(file), datadir.Restore{}))
+			if damage != nil {
+				check(t, damage(disk))
+			}
+			var read atomic.Bool
+			watched := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if op.Kind == errorfs.OpFileRead && op.Path == "/latchkey/restore/backup" {
+					read.Store(true)
+				}
+				return nil
+			}))
+			c := &crashable{t: t, node: startNode(t, watched, raftvfs.NewMem())}
+			defer c.stop()
+			c.same(want, users)
+			if read.Load() != (damage != nil) {
+				t.Errorf("the start read the backup: %v", read.Load())
+			}
+		})
+	}
+}
+
+// A restore whose disk fills up at any write reports that, and leaves nothing.
+func TestRestoreOnAFullDisk(t *testing.T) {
+	var file bytes.Buffer
+	check(t, backup.Save(&file, 1, func(b *backup.Writer) error {
+		b.Key(&mvccpb.KeyValue{Key: []byte("key"), CreateRevision: 1, ModRevision: 1, Version: 1})
+		return nil
+	}))
+	writes := []errorfs.OpKind{errorfs.OpCreate, errorfs.OpMkdirAll, errorfs.OpFileWrite, errorfs.OpFileSync, errorfs.OpFileSyncData}
+	for allowed := 0; ; allowed++ {
+		disk, left := vfs.NewMem(), allowed
+		check(t, disk.MkdirAll("/latchkey", 0o700))
+		full := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if slices.Contains(writes, op.Kind) {
+				if left--; left < 0 {
+					return &fs.PathError{Op: fmt.Sprint(op.Kind), Path: op.Path, Err: syscall.ENOSPC}
+				}
+			}
+			return nil
+		}))
+		err := Restore(parsed(t), full, copyOf(file.Bytes()), datadir.Restore{})
+		if left >= 0 {
+			check(t, err)
+			return
+		}
+		if names, _ := disk.List("/latchkey"); !errors.Is(err, syscall.ENOSPC) || len(names) > 0 {
+			t.Fatalf("after %d writes: %v; left %v", allowed, err, names)
+		}
+	}
+}
