@@ -66,6 +66,8 @@ func run(again bool, args, environ []string, stdout, stderr io.Writer) int {
 		err = config.WriteVersion(stdout)
 	case err != nil:
 		return fail(stderr, err)
+	case c.Validate:
+		return validate(c, stdout, stderr)
 	default:
 		return serve(c, exact, stdout, stderr)
 	}
@@ -84,6 +86,10 @@ func exitWithParent() {
 // fail prints one line and returns the exit code for the error.
 func fail(stderr io.Writer, err error) int {
 	_, _ = fmt.Fprintf(stderr, "latchkey: %s\n", redact.URLs(err.Error()))
+	return exitCode(err)
+}
+
+func exitCode(err error) int {
 	var usage *config.UsageError
 	if errors.As(err, &usage) {
 		return exitUsage

@@ -43,10 +43,14 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	if c.Backup.To != nil {
 		guard.Backups = n.findBackups
 	}
+	n.sayAllowsEmpty(c)
+	return bootstrap.New(guard)
+}
+
+func (n *Node) sayAllowsEmpty(c *config.Config) {
 	if c.AllowEmptyCluster {
 		n.log.Warn("--allow-empty-cluster lets this node replace a lost cluster by an empty one; remove the flag after the cluster has formed")
 	}
-	return bootstrap.New(guard)
 }
 
 // listenTime returns how long the members of an existing cluster may take to call this node.

@@ -53,9 +53,8 @@ type admission struct {
 // will. instance is that of the node's data directory.
 func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ datadir.Identity, err error) {
 	c := o.Config
-	if len(c.InitialCluster) == 1 {
-		return datadir.Identity{}, fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
-			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
+	if err := checkJoinable(c); err != nil {
+		return datadir.Identity{}, err
 	}
 	n.metrics.waiting.set(waitJoin)
 	if err := n.openTLS(o); err != nil {
@@ -105,6 +104,15 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 			return datadir.Identity{}, context.Cause(ctx)
 		}
 	}
+}
+
+// checkJoinable checks that a node without data has a member to ask.
+func checkJoinable(c *config.Config) error {
+	if len(c.InitialCluster) == 1 {
+		return fmt.Errorf("cannot join: %s holds no node and --initial-cluster names no other member; "+
+			"check --data-dir, or pass the settings that etcdctl member add printed", c.DataDir)
+	}
+	return nil
 }
 
 // joiner sends join requests.

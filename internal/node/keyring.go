@@ -16,11 +16,16 @@ func (n *Node) openKeyring(o *Options) error {
 	k.Store, k.Log = n.dir.StoreKeyring, n.log
 	k.Report = func(err error) { n.preconditions.Set(n.log, vitals.TokenChange, err) }
 	n.keyring = keyring.New(k)
-	if k.Offer == nil && !publicToken(o.Config.ClusterToken) && n.keyring.Mismatch() != nil && publicSecret(k.Stored.Current.Join) {
+	n.sayPublicToken(o.Config, k)
+	return nil
+}
+
+// sayPublicToken warns if the configured token is a secret one, but the cluster's is not.
+func (n *Node) sayPublicToken(c *config.Config, k keyring.Config) {
+	if k.Offer == nil && !publicToken(c.ClusterToken) && n.keyring.Mismatch() != nil && publicSecret(k.Stored.Current.Join) {
 		n.log.Warn("this cluster has the public default token; to replace it by --initial-cluster-token, " +
 			"restart each node with --change-cluster-token (see docs/security.md)")
 	}
-	return nil
 }
 
 // keyringConfig derives the secrets of the configured token.

@@ -79,7 +79,7 @@ func listen(c *config.Config) ([]listener, error) {
 // listenOn opens the listener of one URL.
 func listenOn(c *config.Config, u url.URL) (listener, error) {
 	addr := u.Host
-	if u.Scheme == "unix" || u.Scheme == "unixs" {
+	if isSocket(u) {
 		addr = u.Host + u.Path
 	}
 	l, err := transport.NewListenerWithOpts(addr, u.Scheme, transport.WithSkipTLSInfoCheck(true),
@@ -87,8 +87,12 @@ func listenOn(c *config.Config, u url.URL) (listener, error) {
 	if err != nil {
 		return listener{}, err
 	}
-	return listener{Listener: l, secure: u.Scheme == "https" || u.Scheme == "unixs"}, nil
+	return listener{Listener: l, secure: isSecure(u)}, nil
 }
+
+func isSocket(u url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
+
+func isSecure(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
 // maxConns is how many connections a metrics listener holds at a time: what the files of
 // the process allow, and at most half of them where there are few. 0 stands for no

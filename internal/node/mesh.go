@@ -43,7 +43,7 @@ func (n *Node) openMesh(o *Options) error {
 		n.restoration = n.newRestoration(o)
 		cfg.Status = func() ([]byte, error) { return json.Marshal(n.restoration.Status()) }
 	}
-	n.sayUncheckedAddresses(settings)
+	n.sayUncheckedAddresses(settings, n.guard.ChecksAddresses())
 	n.mesh = peer.New(cfg)
 	if err := n.servePeers(n.mesh, secure); err != nil {
 		return err

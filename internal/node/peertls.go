@@ -34,7 +34,7 @@ func (n *Node) openPeerTLS(o *Options) (peerTLS, error) {
 		return peerTLS{}, err
 	}
 	// Certificates that nodes make for themselves are signed by nobody.
-	info.InsecureSkipVerify = t.Auto && t.CertFile == ""
+	info.InsecureSkipVerify = t.SelfSigned()
 	if !n.servesPeerTLS() { // the files are needed only if another member has an https URL
 		return peerTLS{dialing: func() (*tls.Config, error) { return dialingConfig(info) }}, nil
 	}
@@ -79,9 +79,9 @@ func addressCheck(t *config.TLS, byDefault bool) peer.AddressCheck {
 }
 
 // sayUncheckedAddresses warns if peers present certificates, and the operator has not decided on the address check.
-func (n *Node) sayUncheckedAddresses(t *config.TLS) {
+func (n *Node) sayUncheckedAddresses(t *config.TLS, byDefault bool) {
 	certified := n.servesPeerTLS() && (t.TrustedCAFile != "" || t.ClientCertAuth)
-	if certified && addressCheck(t, n.guard.ChecksAddresses()) == peer.WarnOfAddresses {
+	if certified && addressCheck(t, byDefault) == peer.WarnOfAddresses {
 		n.log.Warn("this cluster was created by an earlier release, so peers may connect from addresses that their certificates do not name; " +
 			"pass --peer-verify-client-san to reject them, or --peer-skip-client-san-verification to allow them (see docs/security.md)")
 	}

@@ -55,7 +55,7 @@ func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (trans
 		CipherSuites: t.CipherSuites, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion,
 		ClientCertFile: t.ShownCertFile, ClientKeyFile: t.ShownKeyFile,
 	}
-	if info.CertFile == "" && t.Auto {
+	if t.SelfSigned() {
 		made, err := transport.SelfCert(etcdlog.New(log), dir, hosts, t.SelfSignedYears)
 		if err != nil {
 			return info, fmt.Errorf("make certificate: %w", err)

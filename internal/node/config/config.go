@@ -164,6 +164,11 @@ type Config struct {
 	// of the table.
 	Warnings []Warning
 
+	// Validate asks for the checks of a start instead of a start.
+	Validate bool
+	// Problems has a *UsageError for each invalid setting. It is empty unless Validate is set.
+	Problems []error
+
 	// Settings that finish turns into the fields above.
 	compactionRetention, initialCluster, initialSplits, featureGates, backupURL string
 	// Settings that steer Parse.

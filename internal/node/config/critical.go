@@ -47,7 +47,7 @@ func (o *option) restricts(text string) bool {
 }
 
 // besideFile applies the critical flags and variables after the file has been read. It returns the names of the others.
-func (p *parser) besideFile(env map[string]string) (ignored []string, err error) {
+func (p *parser) besideFile(env map[string]string) (ignored []string) {
 	for _, o := range p.options {
 		setting := "--" + o.name
 		text, given := p.flagTexts[o.name]
@@ -57,7 +57,7 @@ func (p *parser) besideFile(env map[string]string) (ignored []string, err error)
 				text, given = env[setting]
 			}
 		}
-		if !given || o.name == "config-file" {
+		if !given || o.name == "config-file" || o.name == "validate" {
 			continue
 		}
 		if !o.critical && !o.restricts(text) {
@@ -66,13 +66,12 @@ func (p *parser) besideFile(env map[string]string) (ignored []string, err error)
 		}
 		key, fromFile := p.made[o.name], o.value.String()
 		if err := p.set(o, setting, text); err != nil {
-			return nil, err
-		}
-		if key != "" && o.value.String() != fromFile {
-			return nil, fmt.Errorf("%s conflicts with %s in the configuration file; remove one of them", setting, key)
+			p.reject(err)
+		} else if key != "" && o.value.String() != fromFile {
+			p.reject(fmt.Errorf("%s conflicts with %s in the configuration file; remove one of them", setting, key))
 		}
 	}
-	return ignored, nil
+	return ignored
 }
 
 // checkNothingDropped rejects a file in which the decoder would skip a critical setting. It reads only the first

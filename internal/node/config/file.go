@@ -13,7 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// file makes the settings of a configuration file.
+// file makes the settings of a configuration file. It fails only if the whole file is unusable.
 func (p *parser) file(path string) error {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -32,7 +32,8 @@ func (p *parser) file(path string) error {
 			Text:    path + " has no settings, so the node starts with the defaults; check that the file is complete",
 		})
 	}
-	return p.fileSettings("", settings)
+	p.fileSettings("", settings)
+	return nil
 }
 
 // decodeFile returns the top level of a YAML or JSON document. Numbers keep
@@ -64,35 +65,27 @@ func oneLine(err error) error {
 
 // fileSettings makes the settings of one level of the file, whose keys begin
 // with prefix.
-func (p *parser) fileSettings(prefix string, level map[string]any) error {
+func (p *parser) fileSettings(prefix string, level map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(level)) {
 		v := level[key]
 		o := p.keyOption(prefix + key)
 		if o == nil {
 			if inner, ok := v.(map[string]any); ok && prefix == "" {
-				if err := p.fileSettings(key+".", inner); err != nil {
-					return err
-				}
-				continue
+				p.fileSettings(key+".", inner)
+			} else if err := p.checkUnknownKey(prefix, key, v); err != nil {
+				p.reject(err)
+			} else {
+				p.strange = append(p.strange, Warning{Setting: prefix + key, Text: "unknown configuration key" + p.keyHint(prefix+key)})
 			}
-			if err := p.checkUnknownKey(prefix, key, v); err != nil {
-				return err
-			}
-			p.strange = append(p.strange, Warning{Setting: prefix + key, Text: "unknown configuration key" + p.keyHint(prefix+key)})
 			continue
 		}
-		s, err := fileText(v, o.value.kind())
-		if err != nil {
-			return fmt.Errorf("invalid value for %s: %w", prefix+key, err)
-		}
-		if s == "" {
-			continue // as if it were not there
-		}
-		if err := p.set(o, prefix+key, s); err != nil {
-			return err
+		switch s, err := fileText(v, o.value.kind()); {
+		case err != nil:
+			p.reject(fmt.Errorf("invalid value for %s: %w", prefix+key, err))
+		case s != "": // an empty value counts as absent
+			p.reject(p.set(o, prefix+key, s))
 		}
 	}
-	return nil
 }
 
 // keyOption returns the option with a key of the file, or nil.

@@ -30,29 +30,29 @@ const (
 )
 
 // finish fills in what follows from other settings and checks the whole. made
-// holds the options that were set. The first fault is returned.
-func (c *Config) finish(made map[string]string) error {
+// holds the options that were set. It returns the first problem of each check.
+func (c *Config) finish(made map[string]string) (problems []error) {
 	_, listens := made["listen-client-urls"]
 	_, advertises := made["advertise-client-urls"]
 	if listens && !advertises {
-		return errors.New("--advertise-client-urls is required when --listen-client-urls is set")
+		problems = append(problems, errors.New("--advertise-client-urls is required when --listen-client-urls is set"))
 	}
 	if c.Name == "" {
-		return errors.New("--name is empty")
+		problems = append(problems, errors.New("--name is empty"))
 	}
 	if c.DataDir == "" {
 		c.DataDir, c.EtcdDataDir = c.Name+".latchkey", c.Name+".etcd"
 	}
-	if err := c.finishSplits(); err != nil {
-		return err
-	}
-	for _, check := range []func() error{c.checkURLs, func() error { return c.checkTLS(made) }, c.checkPeerTLS, c.finishCluster, c.readZone, c.checkPlacement, c.checkTimes, c.checkAutopilot, c.finishCompaction, c.finishFeatures} {
+	for _, check := range []func() error{
+		c.finishSplits, c.checkURLs, func() error { return c.checkTLS(made) }, c.checkPeerTLS, c.finishCluster, c.readZone,
+		c.checkPlacement, c.checkTimes, c.checkAutopilot, c.finishCompaction, c.finishFeatures, c.finishBackup,
+	} {
 		if err := check(); err != nil {
-			return err
+			problems = append(problems, err)
 		}
 	}
 	c.adviseLimits()
-	return c.finishBackup()
+	return problems
 }
 
 func (c *Config) checkURLs() error {

@@ -10,6 +10,7 @@ import (
 const helpIntro = `Usage:
 
   latchkey [flags]      start a node
+  latchkey --validate   check a node's flags and files without starting it
   latchkey dev          run a local cluster with shards (dev --help)
   latchkey lock ...     run a command under a lock (lock --help)
   latchkey locks ...    inspect locks and their waiters (locks --help)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
@@ -19,11 +20,11 @@ func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, io.Closer, err
 		files   closers
 	)
 	for _, name := range c.LogOutputs {
-		switch name {
-		case "default", "stderr", "systemd/journal": // systemd keeps standard error
-			outputs = append(outputs, stderr)
-		case "stdout":
+		switch {
+		case name == "stdout":
 			outputs = append(outputs, stdout)
+		case isStderr(name):
+			outputs = append(outputs, stderr)
 		default:
 			f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 			if err != nil {
@@ -33,6 +34,16 @@ func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, io.Closer, err
 		}
 	}
 	return slog.New(c.logHandler(io.MultiWriter(outputs...))), files, nil
+}
+
+// isStderr reports whether a log output is standard error, which systemd passes to its journal.
+func isStderr(name string) bool {
+	return name == "default" || name == "stderr" || name == "systemd/journal"
+}
+
+// LogFiles returns the log outputs that are files.
+func (c *Config) LogFiles() []string {
+	return slices.DeleteFunc(slices.Clone(c.LogOutputs), func(name string) bool { return name == "stdout" || isStderr(name) })
 }
 
 func (c *Config) logHandler(w io.Writer) slog.Handler {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -33,15 +34,23 @@ func (e *UsageError) Unwrap() error { return e.Err }
 
 // Parse makes a Config from a command line without the program's name and an
 // environment in the form of os.Environ. An error is ErrHelp, ErrVersion or a
-// *UsageError.
+// *UsageError for the first problem. With --validate, Parse returns the
+// problems in Config.Problems instead, unless the configuration file is unusable.
 func Parse(args, environ []string) (*Config, error) {
 	p := newParser(newConfig())
-	if err := p.run(args, environ); err != nil {
-		if errors.Is(err, ErrHelp) || errors.Is(err, ErrVersion) {
-			return nil, err
-		}
-		return nil, &UsageError{Err: err}
+	p.flags(args)
+	switch c := p.config; {
+	case len(p.problems) > 0:
+	case c.showHelp:
+		return nil, ErrHelp
+	case c.showVersion:
+		return nil, ErrVersion
 	}
+	validate := p.config.Validate
+	if complete := p.run(environment(environ)); !complete || len(p.problems) > 0 && !validate {
+		return nil, p.problems[0]
+	}
+	p.config.Validate, p.config.Problems = validate, p.problems
 	p.config.warnOfEmptyToken(environ)
 	return p.config, nil
 }
@@ -64,6 +73,15 @@ type parser struct {
 	flagTexts map[string]string
 	// strange lists the settings that nobody knows.
 	strange []Warning
+	// problems has a *UsageError for each reason why a node cannot start.
+	problems []error
+}
+
+// reject records a problem, unless err is nil. Parsing continues, so that --validate can report them all.
+func (p *parser) reject(err error) {
+	if err != nil {
+		p.problems = append(p.problems, &UsageError{Err: err})
+	}
 }
 
 func newParser(c *Config) *parser {
@@ -78,29 +96,14 @@ func newParser(c *Config) *parser {
 	return p
 }
 
-func (p *parser) run(args, environ []string) error {
-	env := environment(environ)
-	if err := p.flags(args); err != nil {
-		return err
-	}
-	switch c := p.config; {
-	case c.showHelp:
-		return ErrHelp
-	case c.showVersion:
-		return ErrVersion
-	case c.configFile == "":
-		for _, prefix := range envPrefixes {
-			if c.configFile == "" {
-				c.configFile = env[envName(prefix, "config-file")]
-			}
-		}
+// run reads the variables or the file, after the flags. It returns false if the file is unusable.
+func (p *parser) run(env map[string]string) (complete bool) {
+	for _, prefix := range envPrefixes {
+		p.config.configFile = cmp.Or(p.config.configFile, env[envName(prefix, "config-file")])
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		if p.envOption(name) != nil {
-			continue
-		}
-		if err := p.checkUnknownVariable(name, env[name]); err != nil {
-			return err
+		if p.envOption(name) == nil {
+			p.reject(p.checkUnknownVariable(name, env[name]))
 		}
 	}
 	if file := p.config.configFile; file != "" {
@@ -109,32 +112,30 @@ func (p *parser) run(args, environ []string) error {
 	if setting, made := p.made["config-file"]; made {
 		p.strange = append(p.strange, Warning{Setting: setting, Text: "is empty, so no file is read; give a path or omit the flag"})
 	}
-	if err := p.environment(env); err != nil {
-		return err
+	p.environment(env)
+	for _, err := range p.finish() {
+		p.reject(err)
 	}
-	return p.finish()
+	return true
 }
 
 // runFile starts again with the file. Like etcd, it ignores flags and variables, but not the critical ones.
-func (p *parser) runFile(path string, env map[string]string) error {
+func (p *parser) runFile(path string, env map[string]string) (complete bool) {
 	*p.config = *newConfig()
 	clear(p.made)
 	if err := p.file(path); err != nil {
-		return err
+		p.reject(err)
+		return false
 	}
-	ignored, err := p.besideFile(env)
-	if err != nil {
-		return err
+	var suffix string
+	if ignored := p.besideFile(env); len(ignored) > 0 {
+		text := "these flags and environment variables are ignored when a configuration file is used: " + strings.Join(ignored, ", ")
+		p.strange, suffix = append(p.strange, Warning{Setting: "--config-file", Text: text}), "; "+text
 	}
-	if len(ignored) == 0 {
-		return p.finish()
+	for _, err := range p.finish() {
+		p.reject(fmt.Errorf("%w%s", err, suffix))
 	}
-	text := "these flags and environment variables are ignored when a configuration file is used: " + strings.Join(ignored, ", ")
-	p.strange = append(p.strange, Warning{Setting: "--config-file", Text: text})
-	if err := p.finish(); err != nil {
-		return fmt.Errorf("%w; %s", err, text)
-	}
-	return nil
+	return true
 }
 
 // set makes a setting that was given under the name setting.
@@ -147,7 +148,7 @@ func (p *parser) set(o *option, setting, s string) error {
 }
 
 // flags makes the settings of the command line.
-func (p *parser) flags(args []string) error {
+func (p *parser) flags(args []string) {
 	if len(args) == 1 && slices.Contains([]string{"help", "version"}, args[0]) {
 		args = []string{"--" + args[0]}
 	}
@@ -157,7 +158,8 @@ func (p *parser) flags(args []string) error {
 		args = args[1:]
 		name, ok := strings.CutPrefix(arg, "-")
 		if !ok || name == "" || arg == "--" {
-			return p.unexpected(arg, all[:len(all)-len(args)-1])
+			p.reject(p.unexpected(arg, all[:len(all)-len(args)-1]))
+			continue
 		}
 		name, s, given := strings.Cut(strings.TrimPrefix(name, "-"), "=")
 		if name == "h" {
@@ -165,23 +167,25 @@ func (p *parser) flags(args []string) error {
 		}
 		o := p.byName[name]
 		if o == nil || o.fileOnly {
-			return fmt.Errorf("unknown flag %s%s", strings.SplitN(arg, "=", 2)[0], p.flagHint(name))
+			p.reject(fmt.Errorf("unknown flag %s%s", strings.SplitN(arg, "=", 2)[0], p.flagHint(name)))
+			if !given && len(args) > 0 && !strings.HasPrefix(args[0], "-") {
+				args = args[1:] // its value, which may be a secret
+			}
+			continue
 		}
 		switch {
 		case given:
 		case o.value.kind() == kindSwitch:
 			s = "true"
-		case len(args) == 0:
-			return fmt.Errorf("flag --%s needs a value", name)
+		case len(args) == 0 || args[0] == "--validate" || args[0] == "-validate": // or an empty shell variable would turn a check into a start
+			p.reject(fmt.Errorf("flag --%s needs a value", name))
+			continue
 		default:
 			s, args = args[0], args[1:]
 		}
 		p.flagTexts[name] = s
-		if err := p.set(o, "--"+name, s); err != nil {
-			return err
-		}
+		p.reject(p.set(o, "--"+name, s))
 	}
-	return nil
 }
 
 // environment returns the variables that begin with one of our prefixes and are
@@ -218,7 +222,7 @@ func (p *parser) envOption(name string) *option {
 }
 
 // environment makes the settings of env that no flag made.
-func (p *parser) environment(env map[string]string) error {
+func (p *parser) environment(env map[string]string) {
 	for _, prefix := range envPrefixes {
 		for _, name := range slices.Sorted(maps.Keys(env)) {
 			if !strings.HasPrefix(name, prefix) {
@@ -232,12 +236,9 @@ func (p *parser) environment(env map[string]string) error {
 			if _, made := p.made[o.name]; made {
 				continue
 			}
-			if err := p.set(o, name, env[name]); err != nil {
-				return err
-			}
+			p.reject(p.set(o, name, env[name]))
 		}
 	}
-	return nil
 }
 
 // demanding reports whether the option's value asks for something.
@@ -249,22 +250,20 @@ func (o *option) demanding() bool {
 	return text != o.normal
 }
 
-// finish checks the whole and collects the warnings.
-func (p *parser) finish() error {
+// finish checks the whole, collects the warnings and returns the problems.
+func (p *parser) finish() (problems []error) {
 	var warnings []Warning
 	for _, o := range p.options {
 		setting, made := p.made[o.name]
 		switch {
 		case !made || o.help != "" || !o.demanding():
 		case o.absent != "":
-			return fmt.Errorf("%s is not supported: %s", setting, o.absent)
+			problems = append(problems, fmt.Errorf("%s is not supported: %s", setting, o.absent))
 		default:
 			warnings = append(warnings, Warning{Setting: setting, Text: "has no effect: " + o.idle})
 		}
 	}
-	if err := p.config.finish(p.made); err != nil {
-		return err
-	}
+	problems = append(problems, p.config.finish(p.made)...)
 	p.config.Warnings = slices.Concat(warnings, p.config.Warnings, p.strange)
-	return nil
+	return problems
 }

@@ -25,9 +25,10 @@ func (c *Config) checkPlacement() error {
 	if len(c.Zone) > maxZone || !utf8.ValidString(c.Zone) || strings.ContainsFunc(c.Zone, unicode.IsControl) {
 		return fmt.Errorf("--zone must be UTF-8 text of at most %d bytes, without control characters", maxZone)
 	}
-	if c.ReplicationFactor > len(c.InitialCluster) && c.ClusterState != ExistingCluster && !datadir.HasNode(c.DataDir) {
+	listed := len(c.InitialCluster) // 0 if --initial-cluster is invalid
+	if listed > 0 && c.ReplicationFactor > listed && c.ClusterState != ExistingCluster && !datadir.HasNode(c.DataDir) {
 		return fmt.Errorf("--replication-factor is %d, but --initial-cluster has only %d; list more nodes or lower the factor",
-			c.ReplicationFactor, len(c.InitialCluster))
+			c.ReplicationFactor, listed)
 	}
 	return nil
 }

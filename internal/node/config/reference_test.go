@@ -43,7 +43,7 @@ func reference() string {
 		all = append(all, g.options...)
 		header := "\n## " + g.title + "\n\n| Flag | Default | Description |\n|---|---|---|\n"
 		for _, o := range g.options {
-			if o.help == "" || o.name == "config-file" || o.name == "version" || o.name == "help" { // the introduction has these
+			if o.help == "" || o.name == "config-file" || o.flagOnly { // the introduction has these
 				continue
 			}
 			value, help := o.shownDefault(), escapeCell(o.help)+"."

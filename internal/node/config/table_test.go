@@ -74,7 +74,7 @@ var needsTLS = map[string]bool{"cert-file": true, "key-file": true, "client-cert
 func TestOneWarningEach(t *testing.T) {
 	for _, o := range newParser(newConfig()).options {
 		switch o.name {
-		case "config-file", "version", "help", "initial-splits", "initial-cluster", "auto-repair", "auto-restore":
+		case "config-file", "validate", "version", "help", "initial-splits", "initial-cluster", "auto-repair", "auto-restore":
 			continue // lead elsewhere than to a Config, or need another setting
 		}
 		if o.help == "" {

@@ -44,6 +44,9 @@ type TLS struct {
 // Given reports whether there is anything to serve TLS with.
 func (t *TLS) Given() bool { return t.CertFile != "" || t.KeyFile != "" || t.Auto }
 
+// SelfSigned reports whether the node generates its own certificate.
+func (t *TLS) SelfSigned() bool { return t.Auto && t.CertFile == "" }
+
 func (c *Config) tlsOptions() []option {
 	t := &c.ClientTLS
 	const client = "client-transport-security."
