@@ -182,13 +182,21 @@ func (c *catchUp) buildEvent(l *lookup, it *item, before func() (*item, error)) 
 			return ErrCorrupt
 		}
 		if prev != nil {
-			ev.PrevKv = &mvccpb.KeyValue{Value: prev.value}
+			ev.PrevKv = &mvccpb.KeyValue{Value: c.cutPrevious(prev.value)}
 			prev.fill(ev.PrevKv)
-			size += int(prev.size)
+			size += len(ev.PrevKv.Value)
 		}
 	}
 	l.event, l.size = ev, size
 	return nil
+}
+
+// cutPrevious applies WatchOptions.PrevValueLimit. A shortened value is a copy, so that it does not retain the rest.
+func (c *catchUp) cutPrevious(value []byte) []byte {
+	if limit := c.w.opts.PrevValueLimit; limit > 0 && limit < len(value) {
+		return bytes.Clone(value[:limit])
+	}
+	return value
 }
 
 // emit appends a loaded event to the batch.

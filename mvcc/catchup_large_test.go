@@ -38,3 +38,18 @@ func TestClosingAGroupEndsItsReadWithinARevision(t *testing.T) {
 		t.Errorf("read %d events after the close: %v", len(c.events), err)
 	}
 }
+
+func TestPrevValueLimit(t *testing.T) {
+	e := memEnv(t)
+	value := strings.Repeat("0123456789", 100)
+	rev := deleteMany(t, e, 3, value)
+	for limit, want := range map[int]string{0: value, 4: "0123", 2000: value} {
+		g := e.s.NewGroup()
+		g.Add(1, WatchOptions{Key: []byte("p/"), End: []byte("p0"), Start: rev, PrevKV: true, PrevValueLimit: limit})
+		b, _, err := g.Poll()
+		if err != nil || len(b.Events) != 3 || string(b.Events[2].PrevKv.Value) != want {
+			t.Errorf("limit %d: %v, %v", limit, b.Events, err)
+		}
+		g.Close()
+	}
+}

@@ -25,6 +25,9 @@ type WatchOptions struct {
 	Compacted int64
 	// PrevKV adds the key's previous version to each event.
 	PrevKV bool
+	// PrevValueLimit, if positive, cuts the previous values in events from history to this many bytes. Live events
+	// keep their whole values, because watchers share them.
+	PrevValueLimit int
 	// NoPut and NoDelete leave out events of a kind.
 	NoPut, NoDelete bool
 	// Places requests the events' sub-revisions in WatchBatch.Places.
