@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -220,6 +221,9 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 		return w.refuse(reasonTooMany)
 	}
 	o := mvcc.WatchOptions{Key: key, End: end, Start: r.GetStartRevision(), PrevKV: r.GetPrevKv()}
+	if o.PrevKV {
+		o.PrevValueLimit = valuelimit.Asked(w.stream.Context())
+	}
 	for _, f := range r.GetFilters() {
 		switch f {
 		case pb.WatchCreateRequest_NOPUT:

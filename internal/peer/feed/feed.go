@@ -162,6 +162,7 @@ func (f *Feed) nextChange() (c *holder.FeedChange, ok bool) {
 		c.Open = append(c.Open, &holder.Watcher{
 			Id: w.feedID, Key: o.Key, RangeEnd: o.End, From: w.next, Compacted: o.Compacted,
 			PrevKv: o.PrevKV, NoPut: o.NoPut, NoDelete: o.NoDelete, Places: o.Places,
+			PrevValueLimit: int64(o.PrevValueLimit),
 		})
 		size += len(o.Key) + len(o.End) + eventOverhead
 	}

@@ -85,6 +85,7 @@ func (s *Source) Change(c *holder.FeedChange) {
 		s.group.Add(w.GetId(), mvcc.WatchOptions{
 			Key: w.GetKey(), End: w.GetRangeEnd(), Resume: max(w.GetFrom(), 1), Compacted: w.GetCompacted(),
 			PrevKV: w.GetPrevKv(), NoPut: w.GetNoPut(), NoDelete: w.GetNoDelete(), Places: w.GetPlaces(),
+			PrevValueLimit: int(w.GetPrevValueLimit()),
 		})
 	}
 	for _, id := range c.GetClose() {

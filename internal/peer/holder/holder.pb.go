@@ -934,14 +934,16 @@ type Watcher struct {
 	Key      []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	RangeEnd []byte                 `protobuf:"bytes,3,opt,name=range_end,json=rangeEnd,proto3" json:"range_end,omitempty"`
 	// from is the first revision to deliver.
-	From          int64 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
-	Compacted     int64 `protobuf:"varint,5,opt,name=compacted,proto3" json:"compacted,omitempty"`
-	PrevKv        bool  `protobuf:"varint,6,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
-	NoPut         bool  `protobuf:"varint,7,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
-	NoDelete      bool  `protobuf:"varint,8,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
-	Places        bool  `protobuf:"varint,9,opt,name=places,proto3" json:"places,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	From      int64 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
+	Compacted int64 `protobuf:"varint,5,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	PrevKv    bool  `protobuf:"varint,6,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
+	NoPut     bool  `protobuf:"varint,7,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
+	NoDelete  bool  `protobuf:"varint,8,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
+	Places    bool  `protobuf:"varint,9,opt,name=places,proto3" json:"places,omitempty"`
+	// prev_value_limit allows the holder to cut previous values to this many bytes. Earlier releases ignore it.
+	PrevValueLimit int64 `protobuf:"varint,10,opt,name=prev_value_limit,json=prevValueLimit,proto3" json:"prev_value_limit,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Watcher) Reset() {
@@ -1035,6 +1037,13 @@ func (x *Watcher) GetPlaces() bool {
 		return x.Places
 	}
 	return false
+}
+
+func (x *Watcher) GetPrevValueLimit() int64 {
+	if x != nil {
+		return x.PrevValueLimit
+	}
+	return 0
 }
 
 // Answer has the fields that its query asks for.
@@ -1532,7 +1541,7 @@ const file_peer_holder_holder_proto_rawDesc = "" +
 	"\x04feed\x18\x01 \x01(\x04R\x04feed\x125\n" +
 	"\x04open\x18\x02 \x03(\v2!.latchkey.internal.holder.WatcherR\x04open\x12\x14\n" +
 	"\x05close\x18\x03 \x03(\x03R\x05close\x12\x12\n" +
-	"\x04want\x18\x04 \x01(\x03R\x04want\"\xdf\x01\n" +
+	"\x04want\x18\x04 \x01(\x03R\x04want\"\x89\x02\n" +
 	"\aWatcher\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1b\n" +
@@ -1542,7 +1551,9 @@ const file_peer_holder_holder_proto_rawDesc = "" +
 	"\aprev_kv\x18\x06 \x01(\bR\x06prevKv\x12\x15\n" +
 	"\x06no_put\x18\a \x01(\bR\x05noPut\x12\x1b\n" +
 	"\tno_delete\x18\b \x01(\bR\bnoDelete\x12\x16\n" +
-	"\x06places\x18\t \x01(\bR\x06places\"\x86\x03\n" +
+	"\x06places\x18\t \x01(\bR\x06places\x12(\n" +
+	"\x10prev_value_limit\x18\n" +
+	" \x01(\x03R\x0eprevValueLimit\"\x86\x03\n" +
 	"\x06Answer\x12\x1c\n" +
 	"\tresponses\x18\x01 \x03(\fR\tresponses\x128\n" +
 	"\x06hashed\x18\x02 \x01(\v2 .latchkey.internal.holder.HashedR\x06hashed\x127\n" +
