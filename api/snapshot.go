@@ -18,6 +18,8 @@ const (
 	// most maxSnapshotLag behind a rate of one chunk per snapshotChunkTime.
 	maxSnapshotLag    = 5 * time.Minute
 	snapshotChunkTime = 500 * time.Millisecond
+	// snapshotHeartbeat is the time between the empty responses that are sent while a backup's size is computed.
+	snapshotHeartbeat = 500 * time.Millisecond
 )
 
 var errBackupSize = errors.New("the backup's size changed while it was sent; retry")
@@ -40,7 +42,9 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 // sendSnapshot streams the backup that write produces, and calls admit before the first response. send runs on
 // a separate goroutine, so that write can time out if the client stops reading.
 func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, write func(*snapshotWriter) error) error {
-	w := &snapshotWriter{admit: admit, slack: maxSnapshotLag, out: make(chan *pb.SnapshotResponse), ended: make(chan struct{})}
+	w := &snapshotWriter{
+		admit: admit, slack: maxSnapshotLag, lastSent: time.Now(), out: make(chan *pb.SnapshotResponse), ended: make(chan struct{}),
+	}
 	sum := sha256.New()
 	go func() {
 		defer close(w.ended)
@@ -82,11 +86,25 @@ type snapshotWriter struct {
 	buf                 []byte
 	// slack is how much longer a send may wait for a slow client before the backup is aborted.
 	slack time.Duration
+	// lastSent is the time of the latest response, or of the request.
+	lastSent time.Time
 
 	out chan *pb.SnapshotResponse
 	// ended is closed when the sending goroutine exits. sendErr then holds its error, if any.
 	ended   chan struct{}
 	sendErr error
+}
+
+// Measuring sends a response without data at intervals, so that a client does not take the first pass over a large store
+// for a dead node. Its remaining bytes are a lower bound, and never 0, which a client may take for the end.
+func (w *snapshotWriter) Measuring(size int64) error {
+	if time.Since(w.lastSent) < snapshotHeartbeat {
+		return nil
+	}
+	if err := w.admit(); err != nil {
+		return err
+	}
+	return w.send(&pb.SnapshotResponse{RemainingBytes: uint64(max(size, 1)), Version: ClusterVersion})
 }
 
 // Announce sets the size of the backup.
@@ -137,15 +155,24 @@ func (w *snapshotWriter) flush(atLeast int) error {
 		w.sent += int64(n)
 		resp := &pb.SnapshotResponse{RemainingBytes: uint64(w.padded() - w.sent), Blob: w.buf[:n:n], Version: ClusterVersion}
 		w.buf = w.buf[n:]
-		began := time.Now()
-		select {
-		case w.out <- resp:
-		case <-w.ended:
-			return fmt.Errorf("send backup: %w", w.sendErr)
-		case <-time.After(w.slack):
-			return errSlowBackup
+		if err := w.send(resp); err != nil {
+			return err
 		}
-		w.slack = min(w.slack-time.Since(began)+snapshotChunkTime, maxSnapshotLag)
 	}
+	return nil
+}
+
+// send passes a response to the sending goroutine.
+func (w *snapshotWriter) send(resp *pb.SnapshotResponse) error {
+	began := time.Now()
+	select {
+	case w.out <- resp:
+	case <-w.ended:
+		return fmt.Errorf("send backup: %w", w.sendErr)
+	case <-time.After(w.slack):
+		return errSlowBackup
+	}
+	w.lastSent = time.Now()
+	w.slack = min(w.slack-w.lastSent.Sub(began)+snapshotChunkTime, maxSnapshotLag)
 	return nil
 }

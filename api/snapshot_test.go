@@ -1,12 +1,16 @@
 package api
 
 import (
+	"bytes"
 	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
 func admitBackup() error { return nil }
@@ -52,4 +56,41 @@ func TestSlowBackupClientIsDropped(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The pass that computes a backup's size takes as long as the store is large.
+func TestBackupIsNotSilentWhileItIsMeasured(t *testing.T) {
+	part := bytes.Repeat([]byte{1}, snapshotChunk)
+	slow := func(w io.Writer) (err error) {
+		for i := 0; i < 100 && err == nil; i++ {
+			time.Sleep(100 * time.Millisecond)
+			_, err = w.Write(part)
+		}
+		return err
+	}
+	write := func(w *snapshotWriter) error { return backup.Stream(w, w, slow) }
+	synctest.Test(t, func(t *testing.T) {
+		var got, want bytes.Buffer
+		last := time.Now()
+		check(t, sendSnapshot(func(r *pb.SnapshotResponse) error {
+			if silence := time.Since(last); silence > time.Second || len(r.Blob) == 0 && r.RemainingBytes == 0 {
+				t.Errorf("%d bytes with %d remaining after %v", len(r.Blob), r.RemainingBytes, silence)
+			}
+			last = time.Now()
+			got.Write(r.Blob)
+			return nil
+		}, admitBackup, write))
+		if check(t, backup.Seal(&want, slow)); !bytes.Equal(got.Bytes(), want.Bytes()) {
+			t.Error("the heartbeats changed the backup")
+		}
+
+		refused := errors.New("refused")
+		err := sendSnapshot(func(*pb.SnapshotResponse) error {
+			t.Error("a refused caller got a response")
+			return nil
+		}, func() error { return refused }, write)
+		if !errors.Is(err, refused) {
+			t.Errorf("a refused caller: %v", err)
+		}
+	})
 }

@@ -28,7 +28,7 @@ func (b backend) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitF
 
 // WriteSnapshot writes a backup, and announces its size to w first.
 func (b backend) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
-	return b.writeSnapshot(ctx, w, w.Announce, true)
+	return b.writeSnapshot(ctx, w, w, true)
 }
 
 // NewWatchGroup returns the group as the contract's interface.

@@ -32,22 +32,22 @@ func (r *Router) WriteCurrentSnapshot(ctx context.Context, w io.Writer) error {
 	return r.writeSnapshot(ctx, w, announcerOf(w), false)
 }
 
-func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, announce func(size int64) error, allowStale bool) error {
+func (r *Router) writeSnapshot(ctx context.Context, w io.Writer, sizer backup.Sizer, allowStale bool) error {
 	return r.reroute(ctx, func(rt *routing) error {
 		defer rt.retain()()
-		return rt.tryWriteSnapshot(ctx, w, announce, allowStale)
+		return rt.tryWriteSnapshot(ctx, w, sizer, allowStale)
 	})
 }
 
 // tryWriteSnapshot makes one attempt at a backup. It opens all shards before it writes to w, so a failed open can be retried.
-func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, announce func(size int64) error, allowStale bool) error {
+func (r *routing) tryWriteSnapshot(ctx context.Context, w io.Writer, sizer backup.Sizer, allowStale bool) error {
 	s, err := r.direct.backupState(ctx, allowStale)
 	if err != nil {
 		return err
 	}
 	defer s.close()
 	cluster := r.system.State()
-	return backup.Stream(w, announce, func(w io.Writer) error { return s.write(ctx, w, cluster) })
+	return backup.Stream(w, sizer, func(w io.Writer) error { return s.write(ctx, w, cluster) })
 }
 
 // write writes the backup. Every call writes the same bytes.

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
@@ -186,13 +187,21 @@ func (fallbacks) RecordFenced(context.Context, uint64) error { return nil }
 
 var _ contract.ReleasedCommands = (*Router)(nil)
 
-// announcerOf returns w's optional Announce method, which receives the backup's size in advance, or nil if w has none.
-func announcerOf(w io.Writer) func(size int64) error {
-	if sized, ok := w.(contract.SnapshotWriter); ok {
-		return sized.Announce
+// announcerOf adapts w's optional Announce method, which receives the backup's size in advance. It returns nil if w has none.
+func announcerOf(w io.Writer) backup.Sizer {
+	if sized, ok := w.(announcer); ok {
+		return totalOnly{sized}
 	}
 	return nil
 }
+
+type announcer interface{ Announce(size int64) error }
+
+// totalOnly is a backup.Sizer that ignores the progress.
+type totalOnly struct{ announcer }
+
+// Measuring does nothing.
+func (totalOnly) Measuring(int64) error { return nil }
 
 // LeaseRenew renews a lease at the moment of the call.
 func (r *Router) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {

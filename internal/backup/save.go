@@ -36,15 +36,23 @@ func Seal(w io.Writer, write func(io.Writer) error) error {
 	return err
 }
 
-// Stream calls write to write a backup to w. Unless announce is nil, it first receives the size without the padding
-// and the SHA-256. write is then called twice, and must produce the same bytes.
-func Stream(w io.Writer, announce func(size int64) error, write func(io.Writer) error) error {
-	if announce != nil {
-		size := &counter{}
+// Sizer learns the size of a backup, without the padding and the SHA-256, before its first byte.
+type Sizer interface {
+	// Measuring receives the bytes counted so far.
+	Measuring(size int64) error
+	// Announce receives the total.
+	Announce(size int64) error
+}
+
+// Stream calls write to write a backup to w. Unless sizer is nil, write is called twice, first to compute the size,
+// and must produce the same bytes.
+func Stream(w io.Writer, sizer Sizer, write func(io.Writer) error) error {
+	if sizer != nil {
+		size := &counter{report: sizer.Measuring}
 		if err := write(size); err != nil {
 			return err
 		}
-		if err := announce(size.bytes); err != nil {
+		if err := sizer.Announce(size.bytes); err != nil {
 			return err
 		}
 	}
@@ -52,10 +60,16 @@ func Stream(w io.Writer, announce func(size int64) error, write func(io.Writer) 
 }
 
 // counter counts what is written.
-type counter struct{ bytes int64 }
+type counter struct {
+	bytes int64
+	// report, unless nil, receives the count after each write.
+	report func(bytes int64) error
+}
 
 // Write counts.
 func (c *counter) Write(p []byte) (int, error) {
-	c.bytes += int64(len(p))
+	if c.bytes += int64(len(p)); c.report != nil {
+		return len(p), c.report(c.bytes)
+	}
 	return len(p), nil
 }

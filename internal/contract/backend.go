@@ -110,6 +110,8 @@ type Revisions interface {
 // SnapshotWriter is a destination that needs the size of a backup before its first byte.
 type SnapshotWriter interface {
 	io.Writer
+	// Measuring receives the bytes counted so far, repeatedly, while the size is being computed.
+	Measuring(size int64) error
 	// Announce receives the size in bytes, without padding and checksum.
 	Announce(size int64) error
 }

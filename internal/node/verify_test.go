@@ -218,6 +218,8 @@ type discardedBackup struct{ io.Writer }
 
 func (discardedBackup) Announce(int64) error { return nil }
 
+func (discardedBackup) Measuring(int64) error { return nil }
+
 func second[T any](_ T, err error) error { return err }
 
 func wantLoss(t *testing.T, what string, err error) {
