@@ -57,3 +57,22 @@ func (w *progressWriter) Write(b []byte) (int, error) {
 	w.progress.set(fmt.Sprintf("writing %s: %d MiB", w.name, w.written>>20))
 	return w.w.Write(b)
 }
+
+// synchronized returns streams to which a command can write while its progress is printed. They may share a writer.
+func (s Streams) synchronized() Streams {
+	mu := new(sync.Mutex)
+	s.Out, s.Err = serialWriter{mu, s.Out}, serialWriter{mu, s.Err}
+	return s
+}
+
+type serialWriter struct {
+	mu *sync.Mutex
+	w  io.Writer
+}
+
+// Write holds the mutex.
+func (w serialWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.w.Write(b)
+}

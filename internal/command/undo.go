@@ -30,18 +30,21 @@ type undoer struct {
 	revision                              int64
 	backup, output                        string
 	overwrite, skipHash, ignoreCompaction bool
+	progress                              *progress
 }
 
 func undoCommand(s Streams) *cobra.Command {
 	u := &undoer{streams: s}
+	u.keepAlive = watchKeepAlive // a read may be silent for long, so only pings detect that its node is frozen
 	parent := &cobra.Command{Use: "undo", Short: "Return the keys under a prefix to an earlier revision or to a backup"}
 	u.register(parent, s.Environ)
 	parent.PersistentFlags().BoolVar(&u.hex, "hex", false, "read the prefix and print keys in hexadecimal")
 	find := &cobra.Command{
-		Use: "find PREFIX", Short: "List the last deletions of keys without a lease",
+		Use: "find PREFIX", Aliases: []string{"ls", "list"}, Short: "List the last deletions of keys without a lease",
 		Args: cobra.MatchAll(arguments(1, 1), u.parseKeys), RunE: u.connected(u.find), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	find.Flags().IntVar(&u.limit, "limit", 20, "number of revisions to list")
+	find.Flags().BoolVar(&u.json, "json", false, "print JSON, one revision per line, with the key in base64")
 	plan := &cobra.Command{
 		Use: "plan PREFIX", Short: "Show the changes and save them to a file, without writing to the cluster",
 		Args: cobra.MatchAll(arguments(1, 1), u.parseKeys, u.checkPlanFlags), RunE: u.connected(u.plan), ValidArgsFunction: cobra.NoFileCompletions,
@@ -82,7 +85,11 @@ func (u *undoer) connected(run func(ctx context.Context, store *undo.Store, arg 
 		}); errors.Is(err, errNoAnswer) {
 			return err
 		}
-		return explainFailure(cmd.Context(), run(cmd.Context(), undo.NewStore(etcd.ActiveConnection(), u.commandTimeout), args[0]))
+		u.streams = u.streams.synchronized()
+		u.progress = showProgress(u.streams.Err)
+		defer u.progress.stop()
+		store := undo.NewStore(etcd.ActiveConnection(), u.commandTimeout, u.progress.set)
+		return explainFailure(cmd.Context(), run(cmd.Context(), store, args[0]))
 	}
 }
 
@@ -105,18 +112,29 @@ func (u *undoer) quote(key []byte) string {
 	return strconv.Quote(string(key))
 }
 
+// deletionJSON is a line of undo find --json.
+type deletionJSON struct {
+	RevisionBefore int64  `json:"revision_before"`
+	DeletedKeys    int    `json:"deleted_keys"`
+	FirstKey       []byte `json:"first_key"`
+}
+
 func (u *undoer) find(ctx context.Context, store *undo.Store, _ string) error {
 	if u.limit < 1 {
 		return fmt.Errorf("--limit must be positive; %w", errUsage)
 	}
 	found, total, oldest, err := store.Find(ctx, u.keys[0], u.limit)
-	if err != nil {
+	if u.progress.stop(); err != nil {
 		return err
 	}
-	p := newPrinter(u.streams.Out, false)
+	p := newPrinter(u.streams.Out, u.json)
 	p.columns("REVISION BEFORE", "DELETED KEYS", "FIRST KEY")
 	for _, d := range found {
-		p.row(d.Revision-1, d.Keys, u.quote(d.First))
+		if u.json {
+			p.encode(deletionJSON{RevisionBefore: d.Revision - 1, DeletedKeys: d.Keys, FirstKey: d.First})
+		} else {
+			p.row(d.Revision-1, d.Keys, u.quote(d.First))
+		}
 	}
 	err = p.flush()
 	if total > len(found) {
@@ -131,6 +149,7 @@ func (u *undoer) find(ctx context.Context, store *undo.Store, _ string) error {
 func (u *undoer) plan(ctx context.Context, store *undo.Store, _ string) (err error) {
 	r := undo.Request{Prefix: u.keys[0], Source: store.At(ctx, u.keys[0], u.revision), Overwrite: u.overwrite}
 	if u.backup != "" {
+		u.progress.set("verifying the backup")
 		from, err := openBackup(ctx, u.backup, u.skipHash, u.streams)
 		if err != nil {
 			return errors.New(err.Error()) // a timeout of the storage is not the cluster's
@@ -152,6 +171,7 @@ func (u *undoer) plan(ctx context.Context, store *undo.Store, _ string) (err err
 		})
 		return cmp.Or(err, out.Flush())
 	})
+	u.progress.stop()
 	switch {
 	case errors.Is(err, rpctypes.ErrCompacted):
 		return fmt.Errorf("%w; plan again with --backup", err)
@@ -184,6 +204,7 @@ func (u *undoer) apply(ctx context.Context, store *undo.Store, path string) erro
 			_, _ = fmt.Fprintln(u.streams.Out, o, u.quote(c.Key)) // the exit status reports it too
 		}
 	})
+	u.progress.stop()
 	if err != nil && len(count) == 0 && !hedge.Transient(err) && ctx.Err() == nil {
 		return err
 	}

@@ -61,8 +61,12 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 		return err
 	}
 	defer func() { _ = etcd.Close() }()
+	progress := showProgress(s.Err)
+	if progress.set("scanning the store, which may take up to four minutes"); u.query.WritesOnly {
+		progress.set("waiting for the nodes' counts of writes")
+	}
 	report, err := u.fetch(ctx, latchkeyv1.NewUsageClient(etcd.ActiveConnection()))
-	if err != nil {
+	if progress.stop(); err != nil {
 		return explainShardError(err)
 	}
 	if u.out = newPrinter(s.Out, u.json); u.json {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
@@ -54,7 +55,13 @@ type applier struct {
 // Apply carries out a plan, and reports each change once. After an error, the outcome of the unreported changes is unknown.
 // It is idempotent.
 func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction bool, report func(Change, Outcome)) error {
-	h, err := readPlan(plan, func(Change) error { return ctx.Err() })
+	total, handled := 0, 0
+	h, err := readPlan(plan, func(Change) error {
+		if total++; total%progressStep == 1 {
+			s.progress(fmt.Sprintf("verifying the plan: %d changes", total))
+		}
+		return ctx.Err()
+	})
 	if err != nil {
 		return err
 	}
@@ -69,13 +76,18 @@ func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction 
 	defer a.close()
 	var batch []Change
 	size := 0
+	flush := func() error {
+		s.progress(fmt.Sprintf("applying the plan: %d of %d changes", handled, total))
+		err := a.apply(ctx, batch)
+		handled, batch, size = handled+len(batch), nil, 0
+		return err
+	}
 	_, err = readPlan(plan, func(c Change) error {
 		cost := 2*len(c.Key) + len(c.Value)
 		if len(batch) == batchKeys || size+cost > batchBytes {
-			if err := a.apply(ctx, batch); err != nil {
+			if err := flush(); err != nil {
 				return err
 			}
-			batch, size = nil, 0
 		}
 		batch, size = append(batch, c), size+cost
 		return nil
@@ -83,7 +95,7 @@ func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction 
 	if err != nil {
 		return err
 	}
-	return a.apply(ctx, batch)
+	return flush()
 }
 
 // apply brings each change of a batch to an outcome. Every attempt checks the keys again, because a client may have deleted

@@ -10,24 +10,19 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
+	"github.com/latchkey-db/latchkey/lock/queue"
 )
-
-// maxDoublings bounds the silence of a replay to 64 timeouts.
-const maxDoublings = 6
-
-// errSlowReplay restarts a replay, which may then be silent for longer.
-var errSlowReplay = fmt.Errorf("%w: the replay is slow", hedge.ErrRetry)
 
 // history replays deletions. It reuses its stream, because a client with a password logs in for each new one.
 type history struct {
 	store  *Store
 	stream pb.Watch_WatchClient
 	cancel context.CancelFunc
-	// doublings is how often the silence that ends a replay has been doubled.
-	doublings int
 }
 
 func (h *history) close() {
@@ -38,29 +33,30 @@ func (h *history) close() {
 }
 
 // deletions visits the deletions that r selects, up to a revision. If some are compacted, it returns the compaction revision.
+// A previous value may be cut off after the part that leased examines.
 func (h *history) deletions(ctx context.Context, r *pb.WatchCreateRequest, until int64, visit func(*mvccpb.Event)) (compacted int64, err error) {
 	if r.StartRevision > until {
 		return 0, nil
 	}
 	reused := h.stream != nil
-	streamCtx, limit := ctx, h.store.timeout<<h.doublings
+	streamCtx := ctx
 	if !reused {
-		streamCtx, h.cancel = context.WithCancel(ctx)
+		streamCtx, h.cancel = context.WithCancel(valuelimit.Ask(clientv3.WithRequireLeader(ctx), len(queue.Mark)))
 	}
-	silence := time.AfterFunc(limit, h.cancel)
+	silence := h.store.supervise(ctx, r.Key, r.RangeEnd, h.cancel)
 	if !reused {
 		h.stream, err = h.store.watches.Watch(streamCtx, anySize)
 	}
 	if err == nil {
 		r.Filters, r.Fragment = []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}, true
 		compacted, err = h.replay(ctx, r, until, func(e *mvccpb.Event) {
-			silence.Reset(limit)
+			silence.heard.Store(true)
 			visit(e)
 		})
 	}
-	if !silence.Stop() {
+	if failed := silence.stop(); failed != nil {
 		h.close()
-		return 0, h.explainSilence(ctx, r, limit)
+		return 0, failed
 	}
 	if err != nil || compacted != 0 {
 		h.close()
@@ -69,18 +65,6 @@ func (h *history) deletions(ctx context.Context, r *pb.WatchCreateRequest, until
 		err = fmt.Errorf("%w: %w", hedge.ErrRetry, err)
 	}
 	return compacted, err
-}
-
-// explainSilence tells a failed cluster from a slow replay: the server sends nothing while it skips other events.
-func (h *history) explainSilence(ctx context.Context, r *pb.WatchCreateRequest, silence time.Duration) error {
-	if _, err := h.store.get(ctx, &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd, CountOnly: true}, anySize); err != nil {
-		return err
-	}
-	if h.doublings == maxDoublings {
-		return fmt.Errorf("the cluster serves reads, but the replay of its history sent nothing for %v; raise --command-timeout", silence)
-	}
-	h.doublings++
-	return errSlowReplay
 }
 
 func (h *history) replay(ctx context.Context, r *pb.WatchCreateRequest, until int64, visit func(*mvccpb.Event)) (compacted int64, err error) {
@@ -149,7 +133,11 @@ func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Del
 	}
 	h := history{store: s}
 	defer h.close()
+	read := 0
 	count := func(e *mvccpb.Event) {
+		if read++; read%progressStep == 0 {
+			s.progress(fmt.Sprintf("reading the history: %d deleted keys up to revision %d of %d", read, e.Kv.ModRevision, now.Revision))
+		}
 		if e.PrevKv == nil || leased(e.PrevKv) || e.PrevKv.CreateRevision == e.Kv.ModRevision { // a force-release puts and deletes its reason at once
 			return
 		}
@@ -163,7 +151,8 @@ func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Del
 	for compacted := int64(1); compacted != 0 && err == nil; {
 		oldest = compacted
 		err = s.retry(ctx, func() (err error) {
-			found, total = nil, 0
+			found, total, read = nil, 0, 0
+			s.progress(fmt.Sprintf("reading the history from revision %d to %d", oldest, now.Revision))
 			compacted, err = h.deletions(ctx, &pb.WatchCreateRequest{Key: key, RangeEnd: end, StartRevision: oldest + 1, PrevKv: true}, now.Revision, count)
 			return err
 		})

@@ -101,12 +101,20 @@ func (s *Store) Plan(ctx context.Context, w io.Writer, r Request, show func(Chan
 	if err != nil {
 		return err
 	}
-	zipped := gzip.NewWriter(w)
+	zipped, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
+	if err != nil {
+		return err
+	}
 	out := json.NewEncoder(zipped)
 	if err := out.Encode(header{Format: planFormat, Cluster: now.ClusterId, Prefix: r.Prefix, Base: now.Revision}); err != nil {
 		return err
 	}
+	s.progress("reading the keys")
+	compared := 0
 	err = join(r, s.scan(ctx, r.Prefix, now.Revision), func(was, is *mvccpb.KeyValue) error {
+		if compared++; compared%progressStep == 0 {
+			s.progress(fmt.Sprintf("compared %d keys", compared))
+		}
 		c, differs := difference(was, is)
 		if !differs {
 			return nil

@@ -3,28 +3,27 @@ package undo
 import (
 	"context"
 	"errors"
-	"iter"
+	"fmt"
 	"math"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 const (
-	// pageKeys and pageBytes bound a response. One with one key may have any size.
-	pageKeys  = 2048
+	// pageBytes bounds a response, unless it has only one key.
 	pageBytes = 16 << 20
-	// patience is the number of timeouts for which a request is retried.
-	patience = 3
+	// patience is the number of timeouts for which a request is retried after its first failure.
+	patience = 2
+	// progressStep is the number of keys between two reports of progress.
+	progressStep = 128
 )
 
 var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
@@ -39,27 +38,41 @@ func sizeFor(n int) grpc.CallOption {
 
 // Store is a client of the cluster.
 type Store struct {
-	kv      pb.KVClient
-	watches pb.WatchClient
-	nodes   pb.MaintenanceClient
-	timeout time.Duration
+	kv       pb.KVClient
+	watches  pb.WatchClient
+	nodes    pb.MaintenanceClient
+	timeout  time.Duration
+	progress func(step string)
 }
 
-// NewStore returns a Store that gives each attempt of a request the timeout.
-func NewStore(conn grpc.ClientConnInterface, timeout time.Duration) *Store {
-	return &Store{kv: pb.NewKVClient(conn), watches: pb.NewWatchClient(conn), nodes: pb.NewMaintenanceClient(conn), timeout: timeout}
+// NewStore returns a Store that gives each attempt of a request the timeout, and reports the state of its work to progress.
+func NewStore(conn grpc.ClientConnInterface, timeout time.Duration, progress func(step string)) *Store {
+	return &Store{
+		kv: pb.NewKVClient(conn), watches: pb.NewWatchClient(conn), nodes: pb.NewMaintenanceClient(conn), timeout: timeout, progress: progress,
+	}
 }
 
-// retry repeats an attempt after transient errors. It outwaits a quota's write rate and a slow replay.
+var (
+	// errResume marks a transient error that came after the attempt had done useful work.
+	errResume = fmt.Errorf("%w: the stream was interrupted", hedge.ErrRetry)
+	// errGaveUp marks a transient error whose retries are used up, so that an enclosing retry does not multiply them.
+	errGaveUp = errors.New("retries failed")
+)
+
+// retry repeats an attempt after transient errors. It outwaits a quota's write rate. Its patience starts with the first
+// failure, because a stream can work for any time before that.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
 	var backoff hedge.Backoff
-	for began := time.Now(); ; {
+	for failing := (time.Time{}); ; {
 		err := attempt()
-		if hedge.Overloaded(err) || errors.Is(err, errSlowReplay) {
-			began = time.Now()
+		if failing.IsZero() || hedge.Overloaded(err) || errors.Is(err, errResume) {
+			failing = time.Now()
 		}
-		if !hedge.Transient(err) || time.Since(began) >= patience*s.timeout {
+		if !hedge.Transient(err) || errors.Is(err, errGaveUp) {
 			return err
+		}
+		if time.Since(failing) >= patience*s.timeout {
+			return fmt.Errorf("%w: %w", errGaveUp, err)
 		}
 		if !timing.Sleep(ctx, backoff.After(err)) {
 			return ctx.Err()
@@ -109,36 +122,6 @@ func (s *Store) now(ctx context.Context, prefix []byte) (*pb.ResponseHeader, err
 	key, end := span(prefix)
 	resp, err := s.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, CountOnly: true}, anySize)
 	return resp.GetHeader(), err
-}
-
-// scan yields the keys under a prefix at a revision, in order. An error ends the sequence.
-func (s *Store) scan(ctx context.Context, prefix []byte, rev int64) iter.Seq2[*mvccpb.KeyValue, error] {
-	return func(yield func(*mvccpb.KeyValue, error) bool) {
-		key, end := span(prefix)
-		for limit := int64(8); ; {
-			page, err := s.get(ctx, &pb.RangeRequest{Key: key, RangeEnd: end, Revision: rev, Limit: limit}, sizeFor(int(limit)))
-			if tooLarge(err) && limit > 1 {
-				limit = 1
-				continue
-			}
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			bytes := 0
-			for _, kv := range page.Kvs {
-				if bytes += len(kv.Key) + len(kv.Value); !yield(kv, nil) {
-					return
-				}
-			}
-			if !page.More {
-				return
-			}
-			if key = keys.Next(page.Kvs[len(page.Kvs)-1].Key); bytes < pageBytes/8 {
-				limit = min(2*limit, pageKeys)
-			}
-		}
-	}
 }
 
 // tooLarge reports whether a refused request may succeed with fewer keys. Only the texts identify most of these errors.
