@@ -2,9 +2,7 @@ package config
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
-	"math"
 	"net"
 	"net/url"
 	"slices"
@@ -13,16 +11,12 @@ import (
 	"go.yaml.in/yaml/v2"
 )
 
-// A critical setting protects the cluster or has an irreversible effect. It takes effect however it is given, or Parse fails.
+// A critical setting protects the cluster or has an irreversible effect. It takes effect beside a configuration file too, or Parse fails.
 // Whole groups are critical, so that a new setting is covered by default.
 var (
 	criticalGroups = []string{"Clustering", "Compaction", "Backups", "Security"}
 	criticalFlags  = []string{"log-shards", "enable-grpc-gateway", "enable-pprof"}
 )
-
-// typoEvery is the number of characters per typing error that an unknown name may have and still mean a critical
-// setting. It is stricter than the hints, because other programs also use ETCD_ variables.
-const typoEvery = 10
 
 func isCritical(g group, o *option) bool {
 	return o.idle == "" && !o.hasURLs() && (slices.Contains(criticalGroups, g.title) || slices.Contains(criticalFlags, o.name))
@@ -52,9 +46,8 @@ func (p *parser) besideFile(env map[string]string) (ignored []string) {
 		setting := "--" + o.name
 		text, given := p.flagTexts[o.name]
 		for _, prefix := range envPrefixes {
-			if !given && asVariable(o) != "" {
-				setting = envName(prefix, o.name)
-				text, given = env[setting]
+			if variable := o.variable(prefix, env); !given && variable != "" {
+				setting, text, given = variable, env[variable], true
 			}
 		}
 		if !given || o.name == "config-file" || o.name == "validate" {
@@ -105,61 +98,6 @@ func (p *parser) dropped(section string, items yaml.MapSlice, later bool) string
 		}
 	}
 	return ""
-}
-
-// checkUnknownVariable rejects an unknown variable that was meant as a critical setting.
-func (p *parser) checkUnknownVariable(variable, text string) error {
-	prefix, name, _ := strings.Cut(variable, "_")
-	o := p.criticalMeant(text, name)
-	switch {
-	case o == nil:
-		return nil
-	case o.fileOnly:
-		return fmt.Errorf("unknown environment variable %s; use the key %s in a configuration file", variable, asKey(o))
-	}
-	return fmt.Errorf("unknown environment variable %s; use %s%s, or unset it", variable, envName(prefix+"_", o.name), o.valueHint())
-}
-
-// checkUnknownKey rejects an unknown key that was meant as a critical setting. section is empty or ends in a dot.
-func (p *parser) checkUnknownKey(section, key string, v any) error {
-	text, _ := fileText(v, kindText) // a value that no setting accepts counts as empty
-	side, _, _ := strings.Cut(section, "-")
-	o := p.criticalMeant(text, section+key, side+key, key)
-	switch {
-	case o == nil:
-		return nil
-	case asKey(o) == "":
-		return fmt.Errorf("unknown configuration key %s%s; use %s or --%s instead", section, key, envName(envPrefixes[0], o.name), o.name)
-	}
-	return fmt.Errorf("unknown configuration key %s%s; use the key %s%s, in which a dot stands for nesting, or remove it", section, key, asKey(o), o.valueHint())
-}
-
-// valueHint keeps an operator from making the path of a token file the token.
-func (o *option) valueHint() string {
-	if o.name == "initial-cluster-token" {
-		return " (with the token itself, not a path)"
-	}
-	return ""
-}
-
-// criticalMeant returns the critical option that one of the names misspells, unless text is empty or its default.
-func (p *parser) criticalMeant(text string, names ...string) *option {
-	letters := strings.NewReplacer("-", "", "_", "", ".", "").Replace
-	var meant *option
-	least := math.MaxInt
-	for _, name := range names {
-		// Only snapshot restore reads the token from a file.
-		name = strings.Replace(letters(strings.ToLower(name)), "tokenfile", "token", 1)
-		for _, o := range p.options {
-			if d := min(typing(name, letters(o.name)), typing(name, letters(cmp.Or(asKey(o), o.name)))); d < least && d <= len(name)/typoEvery {
-				meant, least = o, d
-			}
-		}
-	}
-	if meant != nil && meant.help != "" && (meant.critical || meant.restricts(text)) && text != "" && text != meant.normal {
-		return meant
-	}
-	return nil
 }
 
 // warnOfEmptyToken reports a token variable that is set but empty, which otherwise counts as unset.

@@ -63,7 +63,7 @@ func (c *Config) finishFeatures() error {
 	for _, name := range slices.Sorted(maps.Keys(features)) {
 		f := features[name]
 		if f.on != nil {
-			*f.on = f.normal
+			*f.on = *f.on || f.normal // an experimental flag may have turned it on
 		}
 		on, made := gates[name]
 		if !made {

@@ -72,12 +72,14 @@ func (p *parser) fileSettings(prefix string, level map[string]any) {
 		if o == nil {
 			if inner, ok := v.(map[string]any); ok && prefix == "" {
 				p.fileSettings(key+".", inner)
-			} else if err := p.checkUnknownKey(prefix, key, v); err != nil {
-				p.reject(err)
 			} else {
-				p.strange = append(p.strange, Warning{Setting: prefix + key, Text: "unknown configuration key" + p.keyHint(prefix+key)})
+				p.noteMisspelledKey(prefix, key, v)
+				p.warnOfUnknown(prefix+key, "unknown configuration key"+p.keyHint(prefix+key))
 			}
 			continue
+		}
+		if _, made := p.made[o.name]; made && currentName(key) != key {
+			continue // the current spelling wins
 		}
 		switch s, err := fileText(v, o.value.kind()); {
 		case err != nil:
@@ -90,6 +92,9 @@ func (p *parser) fileSettings(prefix string, level map[string]any) {
 
 // keyOption returns the option with a key of the file, or nil.
 func (p *parser) keyOption(key string) *option {
+	if name := currentName(key); name != key {
+		return p.byName[name]
+	}
 	for _, o := range p.options {
 		if o.key == key || o.key == "" && o.name == key {
 			return o

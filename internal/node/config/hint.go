@@ -5,12 +5,6 @@ import (
 	"strings"
 )
 
-// renamed are flags of earlier etcds that became features.
-var renamed = map[string]string{
-	"experimental-initial-corrupt-check":      "feature-gates=InitialCorruptCheck=true",
-	"experimental-compact-hash-check-enabled": "feature-gates=CompactHashCheck=true",
-}
-
 // asFlag, asVariable and asKey return how an option is called on the command line, in the
 // environment and in a file, or nothing where it can't be set.
 func asFlag(o *option) string {
@@ -47,9 +41,6 @@ func (p *parser) keyHint(key string) string { return didYouMean("", p.nearest(ke
 func (p *parser) variableHint(prefix, variable string) string {
 	name := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(variable, prefix), "_", "-"))
 	meant := p.nearest(name, asVariable)
-	if option, value, _ := strings.Cut(meant, "="); value != "" {
-		return didYouMean("", envName(prefix, option)+"="+value)
-	}
 	return didYouMean(prefix, strings.TrimPrefix(envName("", meant), prefix))
 }
 
@@ -63,17 +54,14 @@ func didYouMean(prefix, meant string) string {
 // nearest returns the setting, as called, whose name is the least typing away from name,
 // if that is at most a third of it; of equals the first of the table.
 func (p *parser) nearest(name string, called func(*option) string) string {
-	if now, ok := renamed[name]; ok {
-		return now
-	}
-	name = strings.TrimPrefix(strings.ToLower(name), "experimental-")
+	name = strings.TrimPrefix(strings.ToLower(name), experimentalPrefix)
 	best, least := "", len(name)/3+1
 	for _, o := range p.options {
 		known := called(o)
 		if known == "" || o.idle == idleGone {
 			continue
 		}
-		if d := typing(name, known); d < least {
+		if d := typing(name, strings.TrimPrefix(known, experimentalPrefix)); d < least {
 			best, least = known, d
 		}
 	}

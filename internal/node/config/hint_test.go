@@ -13,8 +13,8 @@ func TestHints(t *testing.T) {
 		"--initial_cluster=a":                   "unknown flag --initial_cluster; did you mean --initial-cluster?",
 		"--NAME":                                "unknown flag --NAME; did you mean --name?",
 		"--vrsion":                              "unknown flag --vrsion; did you mean --version?",
-		"--experimental-corrupt-check-time=1h":  "unknown flag --experimental-corrupt-check-time; did you mean --corrupt-check-time?",
-		"--experimental-initial-corrupt-check":  "unknown flag --experimental-initial-corrupt-check; did you mean --feature-gates=InitialCorruptCheck=true?",
+		"--experimental-corupt-check-time=1h":   "unknown flag --experimental-corupt-check-time; did you mean --corrupt-check-time?",
+		"--initial-corrupt-check":               "unknown flag --initial-corrupt-check; did you mean --experimental-initial-corrupt-check?",
 		"--quite-unlike-anything-that-there-is": "unknown flag --quite-unlike-anything-that-there-is",
 		"--x":                                   "unknown flag --x",
 		"serve":                                 `unexpected argument "serve"`,
@@ -27,13 +27,12 @@ func TestHints(t *testing.T) {
 			t.Errorf("%s: %v, want %s", arg, err, want)
 		}
 	}
-	c := parse(t, []string{"ETCD_INIT_CLUSTER=x", "LATCHKEY_VERSION=1", "ETCD_UNHEARD_OF=1", "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=true"})
+	c := parse(t, []string{"ETCD_INIT_CLUSTER=x", "LATCHKEY_VERSION=1", "ETCD_UNHEARD_OF=1"})
 	var told []string
 	for _, w := range c.Warnings {
 		told = append(told, w.Setting+": "+w.Text)
 	}
 	want := `LATCHKEY_VERSION: unknown environment variable
-ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK: unknown environment variable; did you mean ETCD_FEATURE_GATES=InitialCorruptCheck=true?
 ETCD_INIT_CLUSTER: unknown environment variable; did you mean ETCD_INITIAL_CLUSTER?
 ETCD_UNHEARD_OF: unknown environment variable`
 	if got := strings.Join(told, "\n"); got != want {

@@ -104,6 +104,7 @@ func (c *Config) groups() []group {
 		{"Corruption", c.corruptionOptions()},
 		{"Logging", c.loggingOptions()},
 		{"Tuning", tuningOptions()},
+		{"Experimental", c.experimentalOptions()},
 		{"Unsafe", c.unsafeOptions()},
 		{obsolete, obsoleteOptions()},
 	}

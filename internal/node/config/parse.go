@@ -73,6 +73,8 @@ type parser struct {
 	flagTexts map[string]string
 	// strange lists the settings that nobody knows.
 	strange []Warning
+	// misspellings are judged after all settings have been read.
+	misspellings []misspelling
 	// problems has a *UsageError for each reason why a node cannot start.
 	problems []error
 }
@@ -103,7 +105,7 @@ func (p *parser) run(env map[string]string) (complete bool) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		if p.envOption(name) == nil {
-			p.reject(p.checkUnknownVariable(name, env[name]))
+			p.noteMisspelledVariable(name, env[name])
 		}
 	}
 	if file := p.config.configFile; file != "" {
@@ -165,7 +167,7 @@ func (p *parser) flags(args []string) {
 		if name == "h" {
 			name = "help"
 		}
-		o := p.byName[name]
+		o := p.byName[currentName(name)]
 		if o == nil || o.fileOnly {
 			p.reject(fmt.Errorf("unknown flag %s%s", strings.SplitN(arg, "=", 2)[0], p.flagHint(name)))
 			if !given && len(args) > 0 && !strings.HasPrefix(args[0], "-") {
@@ -183,7 +185,7 @@ func (p *parser) flags(args []string) {
 		default:
 			s, args = args[0], args[1:]
 		}
-		p.flagTexts[name] = s
+		p.flagTexts[o.name] = s
 		p.reject(p.set(o, "--"+name, s))
 	}
 }
@@ -213,8 +215,8 @@ func (p *parser) envOption(name string) *option {
 		if !ok {
 			continue
 		}
-		o := p.byName[strings.ToLower(strings.ReplaceAll(rest, "_", "-"))]
-		if o != nil && !o.fileOnly && !o.flagOnly && envName(prefix, o.name) == name {
+		flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
+		if o := p.byName[currentName(flag)]; o != nil && asVariable(o) != "" && envName(prefix, flag) == name {
 			return o
 		}
 	}
@@ -230,10 +232,10 @@ func (p *parser) environment(env map[string]string) {
 			}
 			o := p.envOption(name)
 			if o == nil {
-				p.strange = append(p.strange, Warning{Setting: name, Text: "unknown environment variable" + p.variableHint(prefix, name)})
+				p.warnOfUnknown(name, "unknown environment variable"+p.variableHint(prefix, name))
 				continue
 			}
-			if _, made := p.made[o.name]; made {
+			if _, made := p.made[o.name]; made || o.variable(prefix, env) != name {
 				continue
 			}
 			p.reject(p.set(o, name, env[name]))
@@ -264,6 +266,7 @@ func (p *parser) finish() (problems []error) {
 		}
 	}
 	problems = append(problems, p.config.finish(p.made)...)
+	p.judgeMisspellings() // these come first, because they may explain the other problems
 	p.config.Warnings = slices.Concat(warnings, p.config.Warnings, p.strange)
 	return problems
 }
