@@ -73,26 +73,29 @@ func (k *compaction) close() {
 	k.wg.Wait()
 }
 
-// byPeriod notes the revision at every sample and, once those of a whole period
-// are there, compacts at the oldest, once an interval.
+// revisionSample is a revision that the store had reached at a time.
+type revisionSample struct {
+	revision int64
+	at       time.Time
+}
+
+// byPeriod samples the revision and, once an interval, compacts at the newest sample that is at least a period old.
 func (k *compaction) byPeriod(ctx context.Context) {
 	interval := min(k.c.Period, longestCompactionInterval)
-	sample := max(interval/compactionSamples, shortestCompactionSample)
-	keep := max(int(k.c.Period/sample), 1)
-	var noted []int64
-	var last int64
-	next := time.Now().Add(k.c.Period)
-	for timing.Sleep(ctx, sample) {
-		noted = append(noted, k.c.Store.Revision())
-		if len(noted) > keep {
-			noted = noted[len(noted)-keep:]
+	pause := max(interval/compactionSamples, shortestCompactionSample)
+	var (
+		young     []revisionSample // the samples within the period, oldest first
+		due, last int64
+		next      time.Time
+	)
+	for more := true; more; more = timing.Sleep(ctx, pause) {
+		revision := k.c.Store.Revision()
+		young = append(young, revisionSample{revision, time.Now()})
+		for len(young) > 0 && time.Since(young[0].at) >= k.c.Period {
+			due, young = young[0].revision, young[1:]
 		}
-		if time.Now().Before(next) {
-			continue
-		}
-		if noted[0] == last || k.compact(ctx, noted[0]) {
-			last = noted[0]
-			next = time.Now().Add(interval)
+		if due != last && !time.Now().Before(next) && k.compact(ctx, due) {
+			last, next = due, time.Now().Add(interval)
 		}
 	}
 }

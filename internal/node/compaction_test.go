@@ -57,10 +57,10 @@ func TestCompactions(t *testing.T) {
 		run    time.Duration
 		want   []int64
 	}{
-		{"short period", compactionConfig{Period: 10 * time.Minute}, 0, 31 * time.Minute, []int64{61, 661, 1261}},
-		{"long period", compactionConfig{Period: 2 * time.Hour}, 0, 4*time.Hour + time.Minute, []int64{361, 3961, 7561}},
+		{"short period", compactionConfig{Period: 10 * time.Minute}, 0, 31 * time.Minute, []int64{1, 601, 1201}},
+		{"long period", compactionConfig{Period: 2 * time.Hour}, 0, 4*time.Hour + time.Minute, []int64{1, 3601, 7201}},
 		{"hardly a period", compactionConfig{Period: 5 * time.Nanosecond}, 0, 2500 * time.Millisecond, []int64{1, 2, 3}},
-		{"failure is tried again", compactionConfig{Period: 10 * time.Minute}, 1, 12 * time.Minute, []int64{121}},
+		{"failure is tried again", compactionConfig{Period: 10 * time.Minute}, 1, 12 * time.Minute, []int64{61}},
 		{"revisions", compactionConfig{Revisions: 100}, 0, 11 * time.Minute, []int64{151, 451}},
 		{"another node's work", compactionConfig{Revisions: 100, Leads: func() bool { return false }}, 0, time.Hour, nil},
 	} {
@@ -71,5 +71,37 @@ func TestCompactions(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// aging records the age of the history that each compaction keeps.
+type aging struct {
+	growing
+
+	ages []time.Duration
+}
+
+func (s *aging) Compact(_ context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	s.ages = append(s.ages, time.Since(s.start)-time.Duration(r.Revision-1)*time.Second)
+	return &pb.CompactionResponse{}, nil
+}
+
+func TestPeriodicCompactionKeepsItsWholeRetention(t *testing.T) {
+	// The last two are not multiples of the time between samples.
+	for _, period := range []time.Duration{10 * time.Second, time.Hour, 65 * time.Minute, 24*time.Hour + time.Second} {
+		for _, leadsAfter := range []time.Duration{0, period * 5 / 2} {
+			synctest.Test(t, func(t *testing.T) {
+				s := &aging{growing: growing{start: time.Now()}}
+				k := startCompaction(compactionConfig{
+					Store: s, Period: period, Log: slog.New(slog.DiscardHandler),
+					Leads: func() bool { return time.Since(s.start) >= leadsAfter },
+				})
+				time.Sleep(6 * period)
+				k.close()
+				if len(s.ages) == 0 || slices.Min(s.ages) < period || slices.Max(s.ages) > period+period/compactionSamples {
+					t.Errorf("with a retention of %v and leadership after %v, compactions kept %v", period, leadsAfter, s.ages)
+				}
+			})
+		}
 	}
 }
