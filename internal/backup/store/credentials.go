@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -85,12 +86,47 @@ func fromWebIdentity(env map[string]string, region string) (fetcher, error) {
 	if endpoint == "" && env["AWS_ROLE_ARN"] == "" {
 		return nil, errors.New(webTokenVariable + " needs AWS_ROLE_ARN, or AWS_ENDPOINT_URL_STS for a service other than Amazon's")
 	}
+	// credentials.IAM would use the process's variables and the token without trimming them.
+	endpoint = cmp.Or(endpoint, stsEndpoint(cmp.Or(env["AWS_REGION"], region)))
+	readToken := func() (*credentials.WebIdentityToken, error) {
+		token, err := os.ReadFile(env[webTokenVariable])
+		return &credentials.WebIdentityToken{Token: strings.TrimSpace(string(token))}, err
+	}
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
-		iam := credentials.IAM{Endpoint: endpoint, Region: region}
-		iam.EKSIdentity.TokenFile, iam.EKSIdentity.RoleARN = env[webTokenVariable], env["AWS_ROLE_ARN"]
-		iam.EKSIdentity.RoleSessionName = cmp.Or(env["AWS_ROLE_SESSION_NAME"], "latchkey")
-		return iam.RetrieveWithCredContext(cc)
+		sts := credentials.STSWebIdentity{STSEndpoint: endpoint, RoleARN: env["AWS_ROLE_ARN"], GetWebIDTokenExpiry: readToken}
+		if sts.RoleARN != "" {
+			sts.Client = &http.Client{Transport: withSessionName(cc.Client.Transport, cmp.Or(env["AWS_ROLE_SESSION_NAME"], "latchkey"))}
+		}
+		return sts.RetrieveWithCredContext(cc)
 	}, nil
+}
+
+// stsEndpoint returns the address of Amazon's token service for a region, which may be empty.
+func stsEndpoint(region string) string {
+	switch {
+	case region == "":
+		return credentials.DefaultSTSRoleEndpoint
+	case strings.HasPrefix(region, "cn-"):
+		return "https://sts." + region + ".amazonaws.com.cn"
+	}
+	return "https://sts." + region + ".amazonaws.com"
+}
+
+// withSessionName sets the session name in a request's form, because credentials.STSWebIdentity does not export it.
+func withSessionName(next http.RoundTripper, name string) roundTripper {
+	return func(r *http.Request) (*http.Response, error) {
+		if r.Body == nil { // a redirect has turned the request into a GET
+			return next.RoundTrip(r)
+		}
+		r = r.Clone(r.Context())
+		if err := errors.Join(r.ParseForm(), r.Body.Close()); err != nil {
+			return nil, err
+		}
+		r.PostForm.Set("RoleSessionName", name)
+		form := r.PostForm.Encode()
+		r.Body, r.ContentLength, r.GetBody = io.NopCloser(strings.NewReader(form)), int64(len(form)), nil
+		return next.RoundTrip(r)
+	}
 }
 
 // fromFile returns keys without an expiration, so every request rereads the file.
@@ -125,8 +161,8 @@ func fromContainer(env map[string]string) (fetcher, error) {
 				return credentials.Value{}, err
 			}
 			iam.Container.AuthorizationToken = strings.TrimSpace(string(token))
-			iam.Client = &http.Client{Transport: withToken(cc.Client.Transport, iam.Container.AuthorizationToken)}
 		}
+		iam.Client = &http.Client{Transport: withToken(cc.Client.Transport, iam.Container.AuthorizationToken)}
 		return iam.RetrieveWithCredContext(cc)
 	}, nil
 }
@@ -136,7 +172,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 // RoundTrip implements http.RoundTripper.
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// withToken replaces a request's token, because credentials.IAM prefers AWS_CONTAINER_AUTHORIZATION_TOKEN to its fields.
+// withToken replaces a request's token, because credentials.IAM prefers the untrimmed AWS_CONTAINER_AUTHORIZATION_TOKEN to its fields.
 func withToken(next http.RoundTripper, token string) roundTripper {
 	return func(r *http.Request) (*http.Response, error) {
 		if r.Header.Get("Authorization") != "" { // a redirect to another host has none

@@ -40,7 +40,7 @@ func (m *mockAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch r.URL.Path {
 	case "/sts":
-		issue(asXML, r.FormValue("RoleArn")+r.FormValue("WebIdentityToken"))
+		issue(asXML, r.FormValue("RoleArn")+strings.TrimPrefix(r.FormValue("RoleSessionName"), "latchkey")+r.FormValue("WebIdentityToken"))
 	case "/agent":
 		issue(asJSON, r.Header.Get("Authorization"))
 	case credentials.TokenPath:
@@ -71,7 +71,7 @@ func (m *mockAWS) open(t *testing.T, query, variables string) (_ *bucket, file s
 	t.Setenv("HOME", home)
 	for entry := range strings.FieldsSeq("AWS_EC2_METADATA_SERVICE_ENDPOINT=$URL/ AWS_ENDPOINT_URL_STS=$URL/sts " + variables) {
 		name, value, _ := strings.Cut(entry, "=")
-		t.Setenv(name, strings.NewReplacer("$URL", server.URL, "$FILE", file).Replace(value))
+		t.Setenv(name, strings.NewReplacer("$URL", server.URL, "$FILE", file, "$NL", "\n").Replace(value))
 	}
 	return openBucket(t, "s3://backups?region=r&endpoint="+server.URL+query, os.Environ(), confinedTo(t, server)), file
 }
@@ -94,6 +94,10 @@ func TestCredentialSources(t *testing.T) {
 		"pod identity":      {"", podIdentity, "jwt#\n", "jwt#,session"},
 		"container token":   {"", agent + "AWS_CONTAINER_AUTHORIZATION_TOKEN=fixed", "", "fixed,session"},
 		"token file first":  {"", podIdentity + "AWS_CONTAINER_AUTHORIZATION_TOKEN=fixed", "jwt#", "jwt#,session"},
+		"newline in token":  {"", agent + "AWS_CONTAINER_AUTHORIZATION_TOKEN=fixed$NL", "", "fixed,session"},
+		"newline in path":   {"", agent + "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=$FILE$NL", "jwt#", "jwt#,session"},
+		"newline in web":    {"", webIdentity, "jwt#\n", "arnjwt#,session"},
+		"newline in role":   {"", "AWS_WEB_IDENTITY_TOKEN_FILE=$FILE$NL AWS_ROLE_ARN=arn$NL AWS_ROLE_SESSION_NAME=s$NL", "jwt#", "arnsjwt#,session"},
 		"instance":          {"&credentials=instance", strings.Join(staticKeys, " "), "", "imds,session"},
 	} {
 		t.Run(name, func(t *testing.T) {
