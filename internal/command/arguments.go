@@ -31,7 +31,7 @@ func normalize(root *cobra.Command, args []string) []string {
 		case arg == "-h", arg == "--h":
 			flags = append(flags, "--help")
 		default:
-			name := strings.TrimLeft(arg, "-")
+			name := strings.TrimLeft(splitWriteOut(arg), "-")
 			if name == "" {
 				name = arg
 			}
@@ -56,6 +56,12 @@ func normalize(root *cobra.Command, args []string) []string {
 }
 
 func isFlag(arg string) bool { return len(arg) > 1 && arg[0] == '-' }
+
+// flagName returns the name in an argument such as --name=value.
+func flagName(arg string) string {
+	name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+	return name
+}
 
 // arguments accepts between least and most positional arguments.
 func arguments(least, most int) cobra.PositionalArgs {

@@ -1,10 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -56,11 +58,13 @@ func newRoot(s Streams) *cobra.Command {
 		DisableFlagParsing: true,
 		ValidArgsFunction:  completeServerFlag,
 	}
+	root.SetIn(cmp.Or[io.Reader](s.In, strings.NewReader("")))
 	root.SetOut(s.Out)
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
 	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), usageCommand(s), checkCommand(s),
 		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), devCommand(s), kubernetesCommand(s), watchdogCommand(s))
+	addEtcdctlHabits(root)
 	root.InitDefaultCompletionCmd()
 	requireSubcommand(subcommand(root, "completion"))
 	return root
@@ -87,6 +91,10 @@ func subcommand(parent *cobra.Command, name string) *cobra.Command {
 
 // Known reports whether the binary's arguments select a subcommand. All other arguments are the server's.
 func Known(args []string) bool {
+	if moved, hoisted := hoist(args); hoisted {
+		// The server has some of these flags too, and explains a stray argument after them.
+		return Known(moved[:1]) || !slices.Contains(config.FlagNames(), "--"+flagName(args[0]))
+	}
 	if len(args) > 1 && args[0] == "help" {
 		args = args[1:]
 	}
@@ -97,6 +105,12 @@ func Known(args []string) bool {
 // Run runs a subcommand and returns its exit code. The caller cancels ctx on SIGINT and SIGTERM.
 func Run(ctx context.Context, args []string, s Streams) int {
 	root := newRoot(s)
+	args, hoisted := hoist(args)
+	if hoisted && subcommand(root, args[0]) == nil {
+		// The argument is not quoted, because it may be a misplaced password.
+		_, _ = fmt.Fprintln(s.Err, "latchkey: the connection flags are not followed by a command that takes them; see latchkey --help")
+		return exitUsage
+	}
 	root.SetArgs(normalize(root, args))
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {

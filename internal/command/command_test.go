@@ -64,7 +64,7 @@ func TestArguments(t *testing.T) {
 		{"lock a -pasword=hunter2", 2, "unknown flag: --pasword"},
 		{"lock a --client -- true", 2, "needs an argument"},
 		{"locks ls --jsno", 2, "unknown flag"},
-		{"locks list", 2, `unknown command "list"`},
+		{"locks lst", 2, `unknown command "lst"`},
 		{"locks force-release L 63abc", 2, "invalid token"},
 		{"locks force-release L 63.5", 2, "invalid token"},
 		{"locks force-release L 0x3f", 2, "invalid token"},

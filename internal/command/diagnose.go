@@ -30,12 +30,15 @@ func diagnose(ctx context.Context, failure error) []string {
 	if strings.HasSuffix(failure.Error(), rpctypes.ErrNoSpace.Error()) {
 		return []string{"a disk is nearly full, or the store has reached its quota; run 'latchkey check' to see which"}
 	}
-	silent := errors.Is(failure, errNoAnswer)
-	if !silent && !errors.Is(failure, errNotInTime) {
-		return nil
-	}
 	c, ok := ctx.Value(connectionKey{}).(*connection)
 	if !ok {
+		return nil
+	}
+	if c.lacksPassword() && strings.Contains(failure.Error(), rpctypes.ErrUserEmpty.Error()) {
+		return []string{"--user has no password, and only a terminal is prompted for one; pass --password or set ETCDCTL_PASSWORD"}
+	}
+	silent := errors.Is(failure, errNoAnswer)
+	if !silent && !errors.Is(failure, errNotInTime) {
 		return nil
 	}
 	var refused []string
@@ -58,7 +61,7 @@ func diagnose(ctx context.Context, failure error) []string {
 
 // ping sends an anonymous request that fails at once if the node is unreachable or has no leader.
 func (c *connection) ping(ctx context.Context, address string) error {
-	etcd, err := (&connection{endpoints: address, tls: c.tls, commandTimeout: c.commandTimeout}).open(ctx)
+	etcd, err := (&connection{endpoints: address, tls: c.tls, requireTLS: c.requireTLS, commandTimeout: c.commandTimeout}).open(ctx)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func locksCommand(s Streams) *cobra.Command {
 	in.register(locks, s.Environ)
 	locks.PersistentFlags().BoolVar(&in.json, "json", false, "print the HTTP API's JSON, one lock or event per line")
 	ls := &cobra.Command{
-		Use: "ls [PREFIX]", Short: "List held locks with their holders and number of waiters",
+		Use: "ls [PREFIX]", Aliases: []string{"list"}, Short: "List held locks with their holders and number of waiters",
 		Args: arguments(0, 1), RunE: in.connected(s, in.list), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	ls.Flags().BoolVar(&in.byWaiters, "by-waiters", false, "list the locks with the most waiters first")
@@ -48,7 +49,7 @@ func locksCommand(s Streams) *cobra.Command {
 	}
 	watch := &cobra.Command{
 		Use: "watch NAME", Short: "Print the events of a lock until interrupted",
-		PreRun: func(*cobra.Command, []string) { in.keepAlive = watchKeepAlive },
+		PreRun: func(*cobra.Command, []string) { in.keepAlive = cmp.Or(in.keepAlive, watchKeepAlive) },
 		Args:   arguments(1, 1), RunE: in.connected(s, in.watch), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	watch.Flags().Int64Var(&in.from, "from", 0, "start at this `revision` instead of the current state")

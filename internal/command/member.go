@@ -29,6 +29,8 @@ type memberAdmin struct {
 	redirect func(endpoints ...string)
 	// from is the flag of member scale.
 	from uint8
+	// json is the flag of member list.
+	json bool
 	// out receives results, and notes progress and warnings.
 	out, notes io.Writer
 }
@@ -60,6 +62,7 @@ func memberCommand(s Streams) *cobra.Command {
 		return &cobra.Command{Use: use, Short: short, Args: args, RunE: m.listed(run), ValidArgsFunction: cobra.NoFileCompletions}
 	}
 	list := command("list", "List the members and the excluded names", arguments(0, 0), m.show)
+	list.Flags().BoolVar(&m.json, "json", false, "print JSON")
 	remove := command("remove MEMBER...", "Drain and remove members, and wait until they are gone", arguments(1, math.MaxInt), m.removeNamed)
 	allow := command("allow NAME...", "Let removed nodes join automatically again", arguments(1, math.MaxInt), m.allow)
 	scale := command("scale NAME COUNT", "Prepare the cluster for another number of nodes", cobra.MatchAll(arguments(2, 2), checkCount), m.scale)
@@ -124,7 +127,11 @@ func (m *memberAdmin) listOfEarlierRelease(ctx context.Context) (*memberList, er
 }
 
 func (m *memberAdmin) show(_ context.Context, list *memberList, _ []string) error {
-	out := newPrinter(m.out, false)
+	out := newPrinter(m.out, m.json)
+	if m.json {
+		out.encodeMessage(list)
+		return out.flush()
+	}
 	out.columns("NAME", "ID", "STATE", "REPLICAS", "PEER URLS")
 	for _, n := range list.GetMembers() {
 		state, replicas := "down", strconv.FormatInt(n.GetReplicas(), 10)

@@ -35,6 +35,7 @@ func TestReferenceIsCurrent(t *testing.T) {
 func reference() string {
 	var connected cobra.Command
 	new(connection).register(&connected, nil)
+	addEtcdctlHabits(&connected)
 	shared := connected.PersistentFlags()
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n### Connection flags\n\n```text\n%s```\n", shared.FlagUsages())
@@ -49,7 +50,7 @@ func reference() string {
 // referenceEntries returns the usage, summary and own flags of a command and of each of its subcommands.
 func referenceEntries(c *cobra.Command, shared *pflag.FlagSet) []string {
 	entry := strings.Replace(c.UseLine(), " [flags]", "", 1)
-	if c.HasSubCommands() {
+	if c.HasAvailableSubCommands() {
 		entry += " COMMAND\n"
 	} else {
 		entry += "\n  " + c.Short + ".\n"
@@ -61,7 +62,7 @@ func referenceEntries(c *cobra.Command, shared *pflag.FlagSet) []string {
 		}
 	})
 	var entries []string
-	if !c.HasSubCommands() || own.HasAvailableFlags() {
+	if !c.HasAvailableSubCommands() || own.HasAvailableFlags() {
 		entries = []string{entry + own.FlagUsages()}
 	}
 	for _, sub := range c.Commands() {
