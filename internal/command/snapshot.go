@@ -19,21 +19,21 @@ func snapshotCommand(s Streams) *cobra.Command {
 	)
 	snapshot := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Verify and restore backups",
-		Long: `Verify and restore backups.
+		Short: "Save, verify and restore backups",
+		Long: `Save, verify and restore backups.
 
-Create a backup with "etcdctl snapshot save", from Latchkey or etcd, or with
-"latchkey recover".
+A backup comes from "latchkey snapshot save" or "etcdctl snapshot save", of
+Latchkey or etcd, or from "latchkey recover".
 
 BACKUP is a file or an s3:// URL. The directory or prefix of the server's
 --backup-url selects the newest scheduled backup there.`,
 	}
 	snapshot.PersistentFlags().BoolVar(&f.skipHash, "skip-hash-check", false, "accept a database file copied from etcd, which has no SHA-256 trailer")
-	snapshot.PersistentFlags().VarP(&format, "write-out", "w", "output format of status: table, json, simple or fields")
+	snapshot.PersistentFlags().VarP(&format, "write-out", "w", "output format of status and save: table, json, simple or fields")
 	status := &cobra.Command{
 		Use: "status BACKUP", Short: "Verify a backup and summarize its contents", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			from, err := openBackup(cmd.Context(), args[0], f.skipHash, s)
+			from, err := verifyBackup(cmd.Context(), args[0], f.skipHash, s)
 			if err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ BACKUP is a file or an s3:// URL. The directory or prefix of the server's
 		RunE: func(cmd *cobra.Command, args []string) error { return f.restore(cmd.Context(), args[0], s) },
 	}
 	f.flags(restore.Flags())
-	return group(snapshot, status, restore)
+	return group(snapshot, saveCommand(s, &format), status, restore)
 }
 
 // outputFormat is the value of etcdutl's --write-out.
