@@ -1,16 +1,22 @@
 package command
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/stats"
 
+	"github.com/latchkey-db/latchkey/internal/command/undo"
 	"github.com/latchkey-db/latchkey/latchkeytest"
 	"github.com/latchkey-db/latchkey/lock/queue"
 )
@@ -286,4 +292,37 @@ func TestUndoPlanAppearsOnlyWhenComplete(t *testing.T) {
 		t.Error("the plan replaced another file")
 	}
 	n.run("undo plan q/ --output @empty --revision 1", 0, "nothing to apply")
+}
+
+func TestUndoFindFetchesNoValues(t *testing.T) {
+	t.Parallel()
+	n := startLiveNode(t, "--initial-splits=p/5")
+	const size = 100_000
+	for i := range 10 {
+		n.put(fmt.Sprint("p/", i), strings.Repeat("x", size))
+	}
+	n.put("p/mirrored", queue.Mark+strings.Repeat("x", size))
+	n.remove("p/")
+	received := 0
+	conn, err := grpc.NewClient(n.Endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStatsHandler(byteCounter{&received}))
+	n.must(conn, err)
+	defer conn.Close()
+	var steps []string
+	found, _, _, err := undo.NewStore(conn, time.Minute, func(step string) { steps = append(steps, step) }).Find(t.Context(), []byte("p/"), 1)
+	if err != nil || len(found) != 1 || found[0].Keys != 10 || received >= size || len(steps) == 0 {
+		t.Errorf("found %v, %v in %d bytes, with the progress %q", found, err, received, steps)
+	}
+}
+
+// byteCounter adds up the sizes of a client's responses.
+type byteCounter struct{ received *int }
+
+func (byteCounter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (byteCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (byteCounter) HandleConn(context.Context, stats.ConnStats)                       {}
+
+func (c byteCounter) HandleRPC(_ context.Context, s stats.RPCStats) {
+	if in, ok := s.(*stats.InPayload); ok {
+		*c.received += in.Length
+	}
 }
