@@ -54,6 +54,7 @@ you change the number of nodes. It starts and stops no node, and leaves members
 with other names alone.`
 
 func memberCommand(s Streams) *cobra.Command {
+	s = s.synchronized()
 	m := &memberAdmin{out: s.Out, notes: s.Err}
 	m.keepAlive = watchKeepAlive
 	member := &cobra.Command{Use: "member", Short: "List members, remove them safely, and let removed nodes join again"}

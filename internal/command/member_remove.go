@@ -50,7 +50,8 @@ func (m *memberAdmin) removeAll(ctx context.Context, list *memberList, targets [
 	if slices.ContainsFunc(targets, func(n *latchkeyv1.Member) bool { return n.GetId() == list.GetResponder() }) {
 		m.redirect(endpoints...) // that endpoint is about to stop
 	}
-	r := &removal{memberAdmin: m, targets: targets, accepted: time.Now()}
+	r := &removal{memberAdmin: m, targets: targets, accepted: time.Now(), progress: showProgress(m.notes)}
+	defer r.progress.stop()
 	for r.update(list); len(r.targets) > 0; {
 		if err := r.attempt(ctx); err != nil {
 			return fmt.Errorf("%s may still be a member, so do not stop it: %w", label(r.targets[0]), explainShardError(err))
@@ -69,8 +70,8 @@ type removal struct {
 	targets []*latchkeyv1.Member
 	// accepted is when the cluster was last seen to work on a removal.
 	accepted time.Time
-	// shown is the latest line of progress, and begun the member that it is about.
-	shown string
+	progress *progress
+	// begun is the member that the progress is about.
 	begun uint64
 }
 
@@ -107,8 +108,8 @@ func (r *removal) gone(n *latchkeyv1.Member) {
 func (r *removal) attempt(ctx context.Context) error {
 	n := r.targets[0]
 	if r.begun != n.GetId() {
-		r.begun, r.shown = n.GetId(), ""
-		say(r.notes, "removing %s", label(n))
+		r.begun = n.GetId()
+		r.progress.announce(escape("removing " + label(n)))
 	}
 	err := r.requestRemoval(ctx, n.GetId())
 	if err == nil {
@@ -140,10 +141,7 @@ func (r *removal) attempt(ctx context.Context) error {
 	if time.Since(r.accepted) > removalPatience*r.commandTimeout {
 		return err
 	}
-	if step = cmp.Or(step, "retrying: "+explainShardError(err).Error()); step != r.shown {
-		r.shown = step
-		say(r.notes, "removing %s: %s", label(n), step)
-	}
+	r.progress.announce(escape(fmt.Sprintf("removing %s: %s", label(n), cmp.Or(step, "retrying: "+explainShardError(err).Error()))))
 	if !timing.Sleep(ctx, removalPause) {
 		return context.Cause(ctx)
 	}

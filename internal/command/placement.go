@@ -34,6 +34,7 @@ type placementStatus = latchkeyv1.PlacementStatus
 const drainPoll = time.Second
 
 func placementCommand(s Streams) *cobra.Command {
+	s = s.synchronized()
 	p := &placer{sharder: sharder{notes: s.Err}}
 	placement := &cobra.Command{Use: "placement", Short: "Show and configure the placement of replicas and automatic sharding"}
 	p.register(placement, s.Environ)
@@ -178,15 +179,14 @@ func (p *placer) drain(ctx context.Context, args []string) (*placementStatus, er
 	status, err := p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return p.calls.Drain(ctx, &latchkeyv1.DrainRequest{Node: args[0]}, anySize)
 	})
-	for last := ""; err == nil && !p.noWait; {
+	progress := showProgress(p.notes)
+	defer progress.stop()
+	for err == nil && !p.noWait {
 		line, done, failed := drainProgress(status, args[0])
 		if done || failed != nil {
 			return status, failed
 		}
-		if line != last {
-			last = line
-			p.note(escape(line))
-		}
+		progress.announce(escape(line))
 		if !timing.Sleep(ctx, drainPoll) {
 			return nil, errors.New("interrupted; the drain continues")
 		}

@@ -15,7 +15,10 @@ const progressInterval = 2 * time.Second
 
 // progress prints the current step of a long command at intervals. A quick command prints nothing.
 type progress struct {
+	w    io.Writer
 	step atomic.Pointer[string]
+	// announced is set if announce has printed a line during this interval.
+	announced atomic.Bool
 	// stop returns after the last line. It is idempotent.
 	stop func()
 }
@@ -23,14 +26,14 @@ type progress struct {
 func showProgress(w io.Writer) *progress {
 	ctx, cancel := context.WithCancel(context.Background())
 	var printing sync.WaitGroup
-	p := &progress{stop: func() {
+	p := &progress{w: w, stop: func() {
 		cancel()
 		printing.Wait()
 	}}
 	began := time.Now()
 	printing.Go(func() {
 		periodic.Run(ctx, progressInterval, func() {
-			if step := p.step.Load(); step != nil {
+			if step := p.step.Load(); step != nil && !p.announced.Swap(false) {
 				_, _ = fmt.Fprintf(w, "%v: %s\n", time.Since(began).Round(time.Second), *step) // the command does not depend on it
 			}
 		})
@@ -39,6 +42,15 @@ func showProgress(w io.Writer) *progress {
 }
 
 func (p *progress) set(step string) { p.step.Store(&step) }
+
+// announce is like set, but prints a new step at once. The writer must be synchronized.
+func (p *progress) announce(step string) {
+	if last := p.step.Load(); last == nil || *last != step {
+		p.announced.Store(true)
+		p.set(step)
+		_, _ = fmt.Fprintln(p.w, step) // the command does not depend on it
+	}
+}
 
 // writing returns w, and reports how much of a file has been written to it.
 func (p *progress) writing(w io.Writer, name string) io.Writer {

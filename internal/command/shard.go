@@ -61,6 +61,7 @@ the move continues if the command is interrupted. For the next 30 windows, the
 placement driver moves the shard only for a repair.`
 
 func shardCommand(s Streams) *cobra.Command {
+	s = s.synchronized()
 	sh := &sharder{notes: s.Err}
 	sh.keepAlive = watchKeepAlive // a reshard has no deadline, so only pings detect a dead node
 	shard := &cobra.Command{Use: "shard", Short: "List, split, merge and move shards"}
@@ -213,13 +214,15 @@ func (sh *sharder) reshard(ctx context.Context, start func() (progressStream, er
 
 func (sh *sharder) move(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
 	return once(ctx, sh, "the move may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
+		progress := showProgress(sh.notes)
+		defer progress.stop()
 		stream, err := sh.calls.MoveReplica(ctx, &sh.moved, anySize)
 		for err == nil {
 			var p *latchkeyv1.MoveProgress
 			if p, err = stream.Recv(); p.GetResult() != nil {
 				return p.GetResult(), nil
 			} else if err == nil {
-				sh.note(escape(fmt.Sprintf("moving shard %d from %s to %s", sh.moved.GetShard(), sh.moved.GetFrom(), sh.moved.GetTo())))
+				progress.announce(escape(fmt.Sprintf("moving shard %d from %s to %s", sh.moved.GetShard(), sh.moved.GetFrom(), sh.moved.GetTo())))
 			}
 		}
 		return nil, err
@@ -254,14 +257,16 @@ func once[T any](ctx context.Context, sh *sharder, advice string, send func() (*
 
 // follow prints the progress of a reshard and returns its result.
 func (sh *sharder) follow(stream progressStream, err error) (*latchkeyv1.ListShardsResponse, error) {
-	for last := ""; err == nil; {
+	progress := showProgress(sh.notes)
+	defer progress.stop()
+	progress.set("waiting for the copy to start")
+	for err == nil {
 		var p *latchkeyv1.ReshardProgress
 		if p, err = stream.Recv(); p.GetResult() != nil {
 			return p.GetResult(), nil
 		}
-		if line := describeReshard(p.GetReshard()); err == nil && line != last {
-			last = line
-			sh.note(line)
+		if err == nil {
+			progress.announce(describeReshard(p.GetReshard()))
 		}
 	}
 	return nil, err

@@ -21,7 +21,7 @@ const helpIntro = `Usage:
   latchkey usage ...    find who fills or loads the store (usage --help)
   latchkey check        check health, or whether a node can stop (check --help)
   latchkey upgrade ...  show and finalize an upgrade (upgrade --help)
-  latchkey snapshot ... verify and restore backups (snapshot --help)
+  latchkey snapshot ... save, verify and restore backups (snapshot --help)
   latchkey recover ...  build a backup after a loss of quorum (recover --help)
   latchkey undo ...     return a prefix to an earlier state (undo --help)
   latchkey migrate ...  move a cluster from or to etcd (migrate --help)
