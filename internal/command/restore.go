@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -89,7 +90,10 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	if err != nil {
 		return err
 	}
-	from, err := openBackup(ctx, path, f.skipHash, s)
+	s = s.synchronized()
+	progress := showProgress(s.Err)
+	defer progress.stop()
+	from, err := openSource(ctx, path, f.skipHash, s, progress)
 	if err != nil {
 		return err
 	}
@@ -103,16 +107,31 @@ func (f *restoreFlags) restore(ctx context.Context, path string, s Streams) (err
 	f.FromEtcd = strings.HasPrefix(from.Summary().Version, "etcd")
 	f.adoptLayout(c, from.Summary(), s)
 	f.warn(from.Summary(), s)
-	save := func(w io.Writer) error { return from.Save(interruptible{ctx.Done(), w}) }
-	if err := f.attempt(path, c.DataDir, func() error { return node.Restore(c, vfs.Default, save, f.Restore) }); err != nil {
+	if err := f.attempt(path, c.DataDir, func() error { return f.create(ctx, c, from, progress) }); err != nil {
 		return err
 	}
+	progress.stop()
 	p := newPrinter(s.Out, false)
 	p.layout(c.InitialSplits, f.Plan.Placement)
 	if err := p.flush(); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Out, "%s now holds node %s of a new cluster, restored from revision %d\n", c.DataDir, c.Name, from.Summary().Revision)
+	return err
+}
+
+// create makes the data directory.
+func (f *restoreFlags) create(ctx context.Context, c *config.Config, from source, progress *progress) error {
+	save := func(w io.Writer) error {
+		return from.Save(progress.writing(interruptible{ctx.Done(), w}, "a copy of the backup"))
+	}
+	err := node.Restore(c, restoreFS{vfs.Default, ctx.Done(), progress}, save, f.Restore)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return errInterrupted
+	case errors.Is(err, syscall.ENOSPC):
+		return fmt.Errorf("%w; a restore needs up to twice the backup's size of %s in --data-dir", err, bytesOf(from.Summary().Size))
+	}
 	return err
 }
 

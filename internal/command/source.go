@@ -26,7 +26,12 @@ type source interface {
 }
 
 // openBackup opens and checks the backup at a path or URL.
-func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (from source, err error) {
+func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (source, error) {
+	return openSource(ctx, arg, skipHash, s, new(progress))
+}
+
+// openSource is openBackup that reports its steps to p.
+func openSource(ctx context.Context, arg string, skipHash bool, s Streams, p *progress) (from source, err error) {
 	defer func() {
 		if err != nil && ctx.Err() != nil {
 			err = errInterrupted
@@ -36,8 +41,9 @@ func openBackup(ctx context.Context, arg string, skipHash bool, s Streams) (from
 	if err != nil {
 		return nil, err
 	}
-	from, err = openOwn(open)
+	from, err = openOwn(open, p)
 	if errors.Is(err, backup.ErrForeign) && at.Bucket == "" {
+		p.set("verifying the etcd snapshot")
 		from, err = openEtcd(open, at.Path, skipHash)
 	}
 	switch {
@@ -78,15 +84,15 @@ type own struct {
 	quotas  []quota.Quota
 }
 
-func openOwn(open opener) (o *own, err error) {
+func openOwn(open opener, p *progress) (o *own, err error) {
 	o = &own{open: open}
-	o.summary, err = o.read(io.Discard, backup.Contents{Quota: func(q quota.Quota) { o.quotas = append(o.quotas, q) }})
+	o.summary, err = open.metered(p, "verifying the backup").read(io.Discard, backup.Contents{Quota: func(q quota.Quota) { o.quotas = append(o.quotas, q) }})
 	return o, err
 }
 
 // read checks the backup while it copies it to w.
-func (o *own) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
-	r, size, err := o.open()
+func (open opener) read(w io.Writer, c backup.Contents) (backup.Summary, error) {
+	r, size, err := open()
 	if err != nil {
 		return backup.Summary{}, err
 	}
@@ -106,7 +112,7 @@ func (o *own) Keys(visit func(*mvccpb.KeyValue) error) error {
 }
 
 func (o *own) reread(w io.Writer, c backup.Contents) error {
-	again, err := o.read(w, c)
+	again, err := o.open.read(w, c)
 	if errors.Is(err, context.Canceled) {
 		return errInterrupted
 	}
