@@ -2,11 +2,12 @@ package etcdsnapshot
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"hash"
 	"hash/crc32"
 
-	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -28,60 +29,93 @@ const (
 // contents are what a snapshot holds, of keys where they are.
 type contents struct {
 	summary backup.Summary
-	// keys are those that are there, with the revision at which they last changed.
-	keys   map[string]revision
+	// keys has the offset and size of each key's latest record, or an empty value if the key was deleted.
+	keys   sorter
 	leases map[int64]int64 // the time to live, by id
 	auth   *pb.AuthStatusResponse
 	roles  []*authpb.Role
 	users  []*authpb.User
 }
 
-var (
-	keyBucket  = []byte("key")
-	metaBucket = []byte("meta")
+const (
+	keyBucket  = "key"
+	metaBucket = "meta"
 )
 
-// read by the names of buckets; of the others nothing is kept.
+// read has the decoders of the buckets other than keyBucket. The remaining buckets are only hashed.
 var read = map[string]func(c *contents, k, v []byte) error{
-	string(keyBucket):  (*contents).key,
-	string(metaBucket): (*contents).meta,
-	"lease":            (*contents).lease,
-	"auth":             (*contents).setting,
-	"authUsers":        (*contents).user,
-	"authRoles":        (*contents).role,
+	metaBucket:  (*contents).meta,
+	"lease":     (*contents).lease,
+	"auth":      (*contents).setting,
+	"authUsers": (*contents).user,
+	"authRoles": (*contents).role,
 }
 
-// readContents reads all records. The summary's hash is that of etcdutl.
-func readContents(db *bbolt.DB) (contents, error) {
-	c := contents{keys: make(map[string]revision), leases: make(map[int64]int64), auth: &pb.AuthStatusResponse{AuthRevision: 1}}
-	c.summary = backup.Summary{Version: "etcd", Revision: 1} // an etcd begins with that
-	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	err := db.View(func(tx *bbolt.Tx) error {
-		c.summary.Size = tx.Size()
-		meta := tx.Bucket(metaBucket)
-		if meta == nil || tx.Bucket(keyBucket) == nil {
-			return fmt.Errorf("%w: it is a bbolt database without etcd's buckets", backup.ErrForeign)
-		}
-		// First: a newer version may have anything in its other records.
-		if err := c.version(meta.Get([]byte("storageVersion"))); err != nil {
-			return err
-		}
-		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
-			_, _ = sum.Write(name) // never fails, as below
-			add := read[string(name)]
-			return b.ForEach(func(k, v []byte) error {
-				_, _ = sum.Write(k)
-				_, _ = sum.Write(v)
-				if add == nil {
-					return nil
-				}
-				return add(&c, k, v)
-			})
-		})
+// scan is the visitor that fills contents.
+type scan struct {
+	*contents
+
+	sum hash.Hash32
+	// current is the name of the bucket that is being read.
+	current          string
+	hasKeys, hasMeta bool
+	// versionErr takes precedence over err, the first error of a record: a newer version may have other records.
+	versionErr, err error
+}
+
+func (s *scan) bucket(name []byte) {
+	_, _ = s.sum.Write(name) // never fails, as below
+	s.current = string(name)
+	s.hasKeys, s.hasMeta = s.hasKeys || s.current == keyBucket, s.hasMeta || s.current == metaBucket
+}
+
+func (s *scan) record(k, v []byte, offset uint64) {
+	_, _ = s.sum.Write(k)
+	_, _ = s.sum.Write(v)
+	switch {
+	case s.current == metaBucket && string(k) == "storageVersion":
+		s.versionErr = s.version(v)
+	case s.err != nil:
+	case s.current == keyBucket:
+		s.err = s.key(k, v, offset)
+	case read[s.current] != nil:
+		s.err = read[s.current](s.contents, k, v)
+	}
+}
+
+// load reads all records. The summary's hash is that of etcdutl.
+func (c *contents) load(from *pages) error {
+	c.keys.limit, c.leases, c.auth = runBytes, make(map[int64]int64), &pb.AuthStatusResponse{AuthRevision: 1}
+	c.summary = backup.Summary{Version: "etcd", Revision: 1, Size: int64(from.meta.end * from.size)} // an etcd begins at revision 1
+	s := &scan{contents: c, sum: crc32.New(crc32.MakeTable(crc32.Castagnoli))}
+	if err := from.walk(s); err != nil {
+		return err
+	}
+	if !s.hasKeys || !s.hasMeta {
+		return fmt.Errorf("%w: it is a bbolt database without etcd's buckets", backup.ErrForeign)
+	}
+	if err := cmp.Or(s.versionErr, s.err); err != nil {
+		return err
+	}
+	c.summary.Hash = s.sum.Sum32()
+	c.summary.Leases, c.summary.Users, c.summary.Roles = len(c.leases), len(c.users), len(c.roles)
+	if err := c.keys.finish(); err != nil {
+		return err
+	}
+	return c.eachKey(func([]byte, uint64, uint64) error {
+		c.summary.Keys++
+		return nil
 	})
-	c.summary.Hash = sum.Sum32()
-	c.summary.Keys, c.summary.Leases, c.summary.Users, c.summary.Roles = len(c.keys), len(c.leases), len(c.users), len(c.roles)
-	return c, err
+}
+
+// eachKey visits the existing keys in order, with the offset and size of their latest records.
+func (c *contents) eachKey(visit func(key []byte, offset, size uint64) error) error {
+	return c.keys.each(func(key, at []byte) error {
+		if len(at) == 0 {
+			return nil
+		}
+		return visit(key, binary.BigEndian.Uint64(at), binary.BigEndian.Uint64(at[8:]))
+	})
 }
 
 func damaged(format string, args ...any) error {
@@ -118,7 +152,7 @@ func parseRevision(b []byte) (r revision, deleted bool, err error) {
 }
 
 // key takes note of a change of a key. They come in the order of revisions.
-func (c *contents) key(k, v []byte) error {
+func (c *contents) key(k, v []byte, offset uint64) error {
 	r, deleted, err := parseRevision(k)
 	if err != nil {
 		return err
@@ -134,11 +168,11 @@ func (c *contents) key(k, v []byte) error {
 	case len(kv.Key) == 0:
 		return damaged("the record of revision %d has no key", r.main)
 	case deleted:
-		delete(c.keys, string(kv.Key))
+		return c.keys.add(kv.Key, nil)
 	case kv.ModRevision != r.main || kv.CreateRevision < 1 || kv.CreateRevision > r.main || kv.Version < 1:
 		return damaged("key %q of revision %d was created at %d, changed at %d and has version %d", kv.Key, r.main, kv.CreateRevision, kv.ModRevision, kv.Version)
 	default:
-		c.keys[string(kv.Key)] = r
+		return c.keys.add(kv.Key, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, offset), uint64(len(v))))
 	}
 	return nil
 }
@@ -202,9 +236,6 @@ func (c *contents) meta(k, v []byte) error {
 
 // version takes the version of the database, which etcd writes since 3.6.
 func (c *contents) version(v []byte) error {
-	if v == nil {
-		return nil
-	}
 	var major, minor int
 	if _, err := fmt.Sscanf(string(v), "%d.%d.", &major, &minor); err != nil {
 		return damaged("invalid storage version %q", v)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -24,17 +25,20 @@ const (
 	// exportRecords and exportBytes bound a transaction, which bbolt keeps in memory.
 	exportRecords = 4096
 	exportBytes   = 8 << 20
+	// exportFill is the share of a page that keys fill. etcd uses the same when it appends them.
+	exportFill = 0.9
 )
 
 // Export converts a backup of size bytes into a snapshot that etcdutl restores. The file at path must be empty or missing.
 // Keys keep their revisions. The store's revision jumps ahead, and all earlier ones are compacted.
+// It needs temporary space of about size bytes next to path.
 func Export(path string, from io.Reader, size int64) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, NoGrowSync: true, Timeout: lockTimeout})
 	if err != nil {
 		return err
 	}
-	e := &exporter{db: db}
-	if err := errors.Join(e.copy(from, size), db.Close()); err != nil {
+	e := &exporter{db: db, keys: sorter{dir: filepath.Dir(path), limit: runBytes}}
+	if err := errors.Join(e.copy(from, size), e.keys.close(), db.Close()); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -51,7 +55,9 @@ func Export(path string, from io.Reader, size int64) error {
 type exported struct{ bucket, key, value []byte }
 
 type exporter struct {
-	db      *bbolt.DB
+	db *bbolt.DB
+	// keys sorts the keys by revision. In any other order, each transaction would read and rewrite pages all over the file.
+	keys    sorter
 	pending []exported
 	bytes   int
 }
@@ -79,10 +85,20 @@ func (e *exporter) copy(from io.Reader, size int64) error {
 		User: func(u *authpb.User) error { return e.message("authUsers", u.Name, u) },
 		Key: func(kv *mvccpb.KeyValue) error {
 			sub++
-			return e.message("key", revision{main: kv.ModRevision, sub: sub}.key(), kv)
+			value, err := proto.Marshal(kv)
+			if err != nil {
+				return err
+			}
+			return e.keys.add(revision{main: kv.ModRevision, sub: sub}.key(), value)
 		},
 	})
 	if err != nil {
+		return err
+	}
+	if err := e.keys.finish(); err != nil {
+		return err
+	}
+	if err := e.keys.each(func(key, value []byte) error { return e.put(keyBucket, key, value) }); err != nil {
 		return err
 	}
 	return e.flush()
@@ -111,6 +127,7 @@ func (e *exporter) flush() error {
 				return err
 			}
 		}
+		tx.Bucket([]byte(keyBucket)).FillPercent = exportFill
 		for _, r := range e.pending {
 			if err := tx.Bucket(r.bucket).Put(r.key, r.value); err != nil {
 				return err

@@ -83,26 +83,39 @@ func findMeta(in io.ReaderAt) (meta, error) {
 	return first, err
 }
 
-// checkPages checks all pages that the buckets of a database consist of: that bbolt can read them.
-// It neither checks what it reads nor does its own Check help: one page number that is wrong has
-// them read beyond the file, which ends the process as no recover can prevent in a goroutine
-// that is bbolt's, or go round in a circle until memory is used up.
-func checkPages(in io.ReaderAt, size int64) error {
+// visitor receives the contents of a database in order. It must not retain the slices.
+type visitor interface {
+	// bucket precedes the records of a bucket.
+	bucket(name []byte)
+	// record receives the offset of value in the file.
+	record(key, value []byte, offset uint64)
+}
+
+// openPages checks the meta pages of a database of size bytes.
+func openPages(in io.ReaderAt, size int64) (*pages, error) {
 	m, err := findMeta(in)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if m.end > uint64(size)/uint64(m.pageSize) {
-		return fmt.Errorf("%w: the file is too short for %d pages of %d bytes", backup.ErrCut, m.end, m.pageSize)
+		return nil, fmt.Errorf("%w: the file is too short for %d pages of %d bytes", backup.ErrCut, m.end, m.pageSize)
 	}
-	p := &pages{in: in, size: uint64(m.pageSize), seen: make([]bool, m.end)}
-	return p.tree(m.root, 0, true)
+	return &pages{in: in, meta: m, size: uint64(m.pageSize), seen: make([]bool, m.end)}, nil
+}
+
+// walk checks all pages of the buckets, and passes their contents to a visitor. It can be called once.
+// bbolt's reader is unsuitable: a wrong page number makes it crash or loop, and its memory map grows to the file's size.
+func (w *pages) walk(to visitor) error {
+	w.to = to
+	return w.tree(w.meta.root, 0, true)
 }
 
 // pages goes through the pages of a database.
 type pages struct {
 	in   io.ReaderAt
+	meta meta
 	size uint64
+	to   visitor
 	// seen are those, by number, that have been there.
 	seen  []bool
 	order order
@@ -129,6 +142,8 @@ type page struct {
 	flags uint16
 	count uint64
 	bytes []byte
+	// offset is that of bytes in the file.
+	offset uint64
 }
 
 func (p *page) damaged(format string, args ...any) error {
@@ -136,8 +151,8 @@ func (p *page) damaged(format string, args ...any) error {
 }
 
 // parse reads the head of a page.
-func parse(b []byte, id uint64) page {
-	return page{id: id, flags: binary.NativeEndian.Uint16(b[8:]), count: uint64(binary.NativeEndian.Uint16(b[10:])), bytes: b}
+func parse(b []byte, id, offset uint64) page {
+	return page{id: id, flags: binary.NativeEndian.Uint16(b[8:]), count: uint64(binary.NativeEndian.Uint16(b[10:])), bytes: b, offset: offset}
 }
 
 // read reads a page that has not been there.
@@ -168,7 +183,7 @@ func (w *pages) read(id uint64) (page, error) {
 	if _, err := w.in.ReadAt(b, int64(id*w.size)); err != nil {
 		return none, backup.Unreadable(err)
 	}
-	return parse(b, id), nil
+	return parse(b, id, id*w.size), nil
 }
 
 // element returns where the bytes of the element at an index begin that stands at pos, and checks
@@ -239,17 +254,21 @@ func (w *pages) leaf(p *page, buckets bool) error {
 		if flags := binary.NativeEndian.Uint32(head); buckets != (flags == bucketFlag) || flags > bucketFlag {
 			return p.damaged("has an element with flags %#x", flags)
 		}
-		if buckets {
-			if err := w.bucket(p, p.bytes[from+keySize:from+keySize+size]); err != nil {
-				return err
-			}
+		key, value, offset := p.bytes[from:from+keySize], p.bytes[from+keySize:from+keySize+size], p.offset+from+keySize
+		if !buckets {
+			w.to.record(key, value, offset)
+			continue
+		}
+		w.to.bucket(key)
+		if err := w.bucket(p, value, offset); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
 // bucket checks the bucket that an element of a page tells of.
-func (w *pages) bucket(of *page, value []byte) error {
+func (w *pages) bucket(of *page, value []byte, offset uint64) error {
 	outer := w.order
 	defer func() { w.order = outer }()
 	w.order = order{}
@@ -262,7 +281,7 @@ func (w *pages) bucket(of *page, value []byte) error {
 	if len(value) < bucketBytes+headBytes {
 		return of.damaged("has a bucket of %d bytes without a page", len(value))
 	}
-	p := parse(value[bucketBytes:], of.id)
+	p := parse(value[bucketBytes:], of.id, offset+bucketBytes)
 	if p.flags != leafFlag {
 		return of.damaged("has a bucket with flags %#x", p.flags)
 	}

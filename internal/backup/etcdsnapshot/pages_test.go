@@ -13,7 +13,7 @@ type failingDisk struct{}
 func (failingDisk) ReadAt([]byte, int64) (int, error) { return 0, syscall.EIO }
 
 func TestReadErrorIsNotDamage(t *testing.T) {
-	if err := checkPages(failingDisk{}, 1<<20); !errors.Is(err, backup.ErrUnreadable) || errors.Is(err, backup.ErrDamaged) {
+	if _, err := openPages(failingDisk{}, 1<<20); !errors.Is(err, backup.ErrUnreadable) || errors.Is(err, backup.ErrDamaged) {
 		t.Error(err)
 	}
 }

@@ -1,11 +1,11 @@
 package etcdsnapshot
 
 import (
+	"bytes"
 	"io"
 	"maps"
 	"slices"
 
-	"go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
@@ -40,17 +40,16 @@ func (s *Snapshot) Save(w io.Writer) error {
 
 // Keys visits the keys in order. A key may name a lease that the snapshot lacks.
 func (s *Snapshot) Keys(visit func(*mvccpb.KeyValue) error) error {
-	return s.db.View(func(tx *bbolt.Tx) error {
-		from := tx.Bucket(keyBucket)
-		for _, key := range slices.Sorted(maps.Keys(s.keys)) {
-			kv := &mvccpb.KeyValue{}
-			if err := proto.Unmarshal(from.Get(s.keys[key].key()), kv); err != nil || string(kv.Key) != key {
-				return damaged("cannot reread key %q: %v", key, err)
-			}
-			if err := visit(kv); err != nil {
-				return err
-			}
+	var record []byte
+	return s.eachKey(func(key []byte, offset, size uint64) error {
+		record = slices.Grow(record[:0], int(size))[:size]
+		if _, err := s.file.ReadAt(record, int64(offset)); err != nil {
+			return backup.Unreadable(err)
 		}
-		return nil
+		kv := &mvccpb.KeyValue{}
+		if err := proto.Unmarshal(record, kv); err != nil || !bytes.Equal(kv.Key, key) {
+			return damaged("cannot reread key %q: %v", key, err)
+		}
+		return visit(kv)
 	})
 }

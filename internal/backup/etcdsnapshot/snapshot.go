@@ -21,47 +21,58 @@ const lockTimeout = time.Second
 
 // Snapshot is one whose pages and records have all been checked. Whoever opens it closes it.
 type Snapshot struct {
-	db *bbolt.DB
+	file *os.File
+	// lock holds bbolt's shared lock on the file. Nothing is read through it.
+	lock *bbolt.DB
 	contents
 }
 
 // Open opens the snapshot in a file. Without skipHash the SHA-256 has to be there and right, with
 // it is not looked at: a copy of the database of an etcd has none. Its errors tell whoever has the file
-// what is wrong with it.
+// what is wrong with it. The index of a large snapshot's keys goes to a temporary file.
 func Open(path string, skipHash bool) (_ *Snapshot, err error) {
-	if err := check(path, skipHash); err != nil {
+	s := &Snapshot{}
+	if s.file, err = os.Open(path); err != nil {
 		return nil, err
 	}
-	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
-	if errors.Is(err, berrors.ErrTimeout) {
-		return nil, errors.New("the database is in use by another process; stop etcd before copying it, or save a snapshot")
-	}
-	if err != nil {
-		return nil, err
-	}
-	s := &Snapshot{db: db}
-	if s.contents, err = readContents(db); err != nil {
-		return nil, errors.Join(err, db.Close())
+	if err := s.open(skipHash); err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+func (s *Snapshot) open(skipHash bool) error {
+	pages, err := check(s.file, skipHash)
+	if err != nil {
+		return err
+	}
+	s.lock, err = bbolt.Open(s.file.Name(), 0, &bbolt.Options{ReadOnly: true, Timeout: lockTimeout})
+	if errors.Is(err, berrors.ErrTimeout) {
+		return errors.New("the database is in use by another process; stop etcd before copying it, or save a snapshot")
+	}
+	if err != nil {
+		return err
+	}
+	return s.load(pages)
 }
 
 // Summary says what the snapshot holds.
 func (s *Snapshot) Summary() backup.Summary { return s.summary }
 
 // Close closes the file.
-func (s *Snapshot) Close() error { return s.db.Close() }
-
-// check checks the file and the pages of the database in it.
-func check(path string, skipHash bool) (err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
+func (s *Snapshot) Close() error {
+	err := errors.Join(s.keys.close(), s.file.Close())
+	if s.lock != nil {
+		err = errors.Join(err, s.lock.Close())
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	return err
+}
+
+// check checks the file's SHA-256 and the meta pages of the database in it.
+func check(f *os.File, skipHash bool) (*pages, error) {
 	info, err := f.Stat()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	size := info.Size()
 	// Pages are multiples of it.
@@ -71,13 +82,13 @@ func check(path string, skipHash bool) (err error) {
 	}
 	if !skipHash {
 		if !hashed {
-			return fmt.Errorf("%w: it has no trailing SHA-256; if it is a copy of member/snap/db from a stopped etcd, pass --skip-hash-check", backup.ErrCut)
+			return nil, fmt.Errorf("%w: it has no trailing SHA-256; if it is a copy of member/snap/db from a stopped etcd, pass --skip-hash-check", backup.ErrCut)
 		}
 		if err := checkHash(f, size); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return checkPages(f, size)
+	return openPages(f, size)
 }
 
 // checkHash compares size bytes with the SHA-256 behind them.
