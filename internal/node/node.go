@@ -206,7 +206,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		n.waitsFor(waitRepair), dir, // or joinCluster sets another reason
 		n.waitsFor(waitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(waitJoin), guard,
-		n.waitsFor(waitLoading), n.measureRestore, n.openHosts,
+		n.waitsFor(waitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,
 		n.waitsFor(waitQuorum), shards, verify, server, others,
 	} {
 		if err := step(&o); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/backup/restore"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -121,6 +122,20 @@ func (n *Node) loadBackup(o *Options) error {
 		return err
 	}
 	return n.state.Flush()
+}
+
+// deleteSpentBackup frees the space of a loaded backup. The start waits for that only if the disk is nearly full.
+func (n *Node) deleteSpentBackup(o *Options) error {
+	if n.dir.Identity().Restore == nil {
+		return nil
+	}
+	remove := func() { _ = o.StateFS.Remove(n.dir.SpentBackup()) } // after a failure, the next start deletes it
+	if disk, err := o.StateFS.GetDiskUsage(n.dir.State()); err == nil && disk.AvailBytes > 2*diskspace.Reserve(disk.TotalBytes, n.stateGate.stored()) {
+		n.followers.Go(remove)
+	} else {
+		remove()
+	}
+	return nil
 }
 
 // tablesOf describes the initial state of a restored directory.

@@ -69,8 +69,11 @@ func TestFirstStartUsesRestoredTables(t *testing.T) {
 				return nil
 			}))
 			c := &crashable{t: t, node: startNode(t, watched, raftvfs.NewMem())}
-			defer c.stop()
 			c.same(want, users)
+			c.stop()
+			if _, err := disk.Stat(c.node.dir.SpentBackup()); err == nil {
+				t.Error("the backup was not deleted")
+			}
 			if read.Load() != (damage != nil) {
 				t.Errorf("the start read the backup: %v", read.Load())
 			}

@@ -160,7 +160,7 @@ func (t *Tables) readIndex() ([]int64, error) {
 	return stored.Sizes, err
 }
 
-// link links a table of a known size, or copies it if the file system has no hard links.
+// link links a table of a known size, or copies it if the file system has no hard links or denies one to another user's file.
 func (t *Tables) link(from, to string, size int64) error {
 	info, err := t.FS.Stat(from)
 	if err != nil {
@@ -169,7 +169,10 @@ func (t *Tables) link(from, to string, size int64) error {
 	if info.Size() != size {
 		return fmt.Errorf("%s has %d bytes instead of %d", from, info.Size(), size)
 	}
-	return vfs.LinkOrCopy(t.FS, from, to)
+	if t.FS.Link(from, to) == nil {
+		return nil
+	}
+	return vfs.Copy(t.FS, from, to)
 }
 
 // tableWriter writes the numbered tables of a directory.

@@ -167,11 +167,16 @@ func (d *Dir) Tables() string { return d.fs.PathJoin(d.path, restoreDir, tablesD
 // Backup returns the file that the first start loads if it cannot use Tables.
 func (d *Dir) Backup() string { return d.fs.PathJoin(d.path, restoreDir, backupFile) }
 
-// removeBackup removes the backup that has been loaded.
+// SpentBackup returns the file to which Finish moves the backup, because deleting a large file is slow.
+// The caller should delete it. Otherwise the next Open does.
+func (d *Dir) SpentBackup() string { return d.fs.PathJoin(d.Temp(), "spent-backup") }
+
+// removeBackup removes the backup that has been loaded, and its tables.
 func (d *Dir) removeBackup() error {
 	if d.id.Restore == nil {
 		return nil
 	}
+	_ = d.fs.Rename(d.Backup(), d.SpentBackup()) // after a failure, the backup is deleted below
 	if err := d.fs.RemoveAll(d.fs.PathJoin(d.path, restoreDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove loaded backup: %w", err)
 	}

@@ -70,7 +70,7 @@ func (d *Dir) checkStopped() error {
 	case d.id.Whole:
 		return d.checkMarkers()
 	case d.id.Restore != nil:
-		return fmt.Errorf("%w: %s was restored but has not loaded its backup yet; use that backup instead", ErrNothing, d.path)
+		return fmt.Errorf("%w: %s was restored, but its node has not started yet; use that backup instead", ErrNothing, d.path)
 	default:
 		return fmt.Errorf("%w: the first start in %s was interrupted before the node became a member", ErrNothing, d.path)
 	}
