@@ -5,15 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
+	"io"
 	"strconv"
-	"sync/atomic"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
@@ -30,7 +27,9 @@ type inspector struct {
 	token     int64
 
 	locks latchkeyv1.LocksClient
+	kv    pb.KVClient
 	out   *printer
+	notes io.Writer
 }
 
 func locksCommand(s Streams) *cobra.Command {
@@ -70,33 +69,9 @@ func (in *inspector) connected(s Streams, run func(context.Context, []string) er
 		}
 		defer func() { _ = etcd.Close() }()
 		in.locks, in.out = latchkeyv1.NewLocksClient(etcd.ActiveConnection()), newPrinter(s.Out, in.json)
+		in.kv, in.notes = pb.NewKVClient(etcd.ActiveConnection()), s.Err
 		return errors.Join(withoutCode(run(cmd.Context(), args)), in.out.flush())
 	}
-}
-
-// anySize lifts gRPC's limit of 4 MiB per response, which a page of locks with metadata can exceed.
-var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
-
-// request sends a hedged request within the command timeout.
-func request[T any](ctx context.Context, c *connection, send func(context.Context) (T, error)) (T, error) {
-	ctx, cancel := c.bounded(ctx)
-	defer cancel()
-	var unavailable atomic.Pointer[error]
-	// Hedge late: a page can be expensive, and duplicates would slow it down further.
-	resp, err := hedge.Paced(ctx, nil, func() time.Duration { return c.commandTimeout / 3 }, func(ctx context.Context) (T, error) {
-		resp, err := send(ctx)
-		if status.Code(err) == codes.Unavailable || hedge.Overloaded(err) {
-			unavailable.Store(&err)
-		}
-		return resp, err
-	})
-	if err == nil || ctx.Err() == nil {
-		return resp, err
-	}
-	if last := unavailable.Load(); last != nil {
-		return resp, fmt.Errorf("%w (last error: %w)", context.Cause(ctx), withoutCode(*last))
-	}
-	return resp, context.Cause(ctx)
 }
 
 // pageSize is the largest page that the server returns.
@@ -108,10 +83,7 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 		prefix = args[0]
 	}
 	for {
-		r := &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, ByWaiters: in.byWaiters}
-		page, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
-			return in.locks.List(ctx, r, anySize)
-		})
+		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, ByWaiters: in.byWaiters})
 		if err != nil {
 			return err
 		}
@@ -126,6 +98,20 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 		}
 		cursor = page.Cursor
 	}
+}
+
+// page requests one page, for which the server may scan all keys under the prefix. Counting them needs the same shards, but is quick.
+func (in *inspector) page(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
+	progress := showProgress(in.notes)
+	defer progress.stop()
+	progress.set("searching the keys for locks")
+	keys := clientv3.OpGet(r.GetPrefix(), clientv3.WithPrefix())
+	count := func(ctx context.Context) (*pb.RangeResponse, error) {
+		return in.kv.Range(ctx, &pb.RangeRequest{Key: keys.KeyBytes(), RangeEnd: keys.RangeBytes(), CountOnly: true})
+	}
+	return longRequest(ctx, &in.connection, count, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
+		return in.locks.List(ctx, r, anySize)
+	})
 }
 
 func (in *inspector) show(ctx context.Context, args []string) error {
