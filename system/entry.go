@@ -57,6 +57,10 @@ func (s *State) Replacing(id uint64) bool {
 // EnterMember adds a member under a new ID, with n's name, peer URLs, data directory and version. Unless replaces
 // is 0, it also starts the removal of that member. validated is the ClusterRecord.Members that the caller checked.
 func (c *Cluster) EnterMember(ctx context.Context, n NodeRecord, replaces, validated uint64) error {
+	// The node may hold the version, so it must not let the version rise until it announces its own.
+	// A predecessor that has never started does not count, because its replacement needs the version to rise.
+	state := c.State()
+	n.Version = min(n.Version, max(state.Cluster.Version, state.lowest(func(m NodeRecord) bool { return m.Version == 0 })))
 	return c.changeEntry(ctx, entryCommand{Members: validated, Replaces: replaces, Enter: &NodeRecord{
 		ID: randomID(), Name: n.Name, PeerURLs: slices.Sorted(slices.Values(n.PeerURLs)), Instance: n.Instance, Version: n.Version,
 	}})

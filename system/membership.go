@@ -42,6 +42,7 @@ func (c *Cluster) JoinMember(ctx context.Context, peerURLs []string, instance st
 	if n, ok := c.State().memberAt(urls); ok && n.Instance == instance && c.State().System.replicaOn(n.ID) != 0 {
 		return nil
 	}
+	version = min(version, c.State().Cluster.Version) // the node may hold the version, so only its own announcement may raise it
 	return c.changeMembers(ctx, memberCommand{Op: opJoin, PeerURLs: urls, Instance: instance, Version: version})
 }
 
