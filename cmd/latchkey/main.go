@@ -65,7 +65,7 @@ func run(again bool, args, environ []string, stdout, stderr io.Writer) int {
 	case errors.Is(err, config.ErrVersion):
 		err = config.WriteVersion(stdout)
 	case err != nil:
-		return fail(stderr, err)
+		logUsageError(err, stdout, stderr)
 	case c.Validate:
 		return validate(c, stdout, stderr)
 	default:
@@ -89,6 +89,18 @@ func fail(stderr io.Writer, err error) int {
 	return exitCode(err)
 }
 
+// logUsageError writes an error in the settings to the log outputs, if these are known and can be opened.
+func logUsageError(err error, stdout, stderr io.Writer) {
+	var usage *config.UsageError
+	if !errors.As(err, &usage) || usage.Partial == nil {
+		return
+	}
+	if _, outputs, failed := usage.Partial.OpenLog(stdout, stderr); failed == nil {
+		defer outputs.Close()
+		outputs.LogFatal(err)
+	}
+}
+
 func exitCode(err error) int {
 	var usage *config.UsageError
 	if errors.As(err, &usage) {
@@ -110,6 +122,10 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 		return fail(stderr, err)
 	}
 	defer outputs.Close()
+	fatal := func(err error) int {
+		outputs.LogFatal(err)
+		return fail(stderr, err)
+	}
 	slog.SetDefault(log)
 	// What gRPC's own logger would write to standard error is about calls that
 	// failed, which the API logs.
@@ -126,13 +142,13 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	n, err := node.Start(node.Options{
 		Config: c, Log: log, Stop: ctx.Done(),
 		// Without its disk the node can neither hand anything over nor answer.
-		Fatal: func(err error) { os.Exit(fail(stderr, err)) },
+		Fatal: func(err error) { os.Exit(fatal(err)) },
 	})
 	switch {
 	case errors.Is(err, node.ErrStopped):
 		return 0
 	case err != nil:
-		return fail(stderr, err)
+		return fatal(err)
 	}
 	started()
 	// Where systemd did not ask to be told this does nothing.
@@ -152,7 +168,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 		select {
 		case err := <-stopped:
 			if err != nil {
-				return fail(stderr, err)
+				return fatal(err)
 			}
 			return 0
 		case failed = <-n.Failed():
@@ -165,7 +181,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 		}
 	case <-time.After(failedTimeout): // a broken disk may hold anything up
 	}
-	return fail(stderr, failed) // after the shutdown's log records, where an operator looks first
+	return fatal(failed) // after the shutdown's log records, where an operator looks first
 }
 
 // shutDown lets running calls finish, within bounds, and stops the node.

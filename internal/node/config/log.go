@@ -1,39 +1,72 @@
 package config
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
+// Outputs are the open log outputs.
+type Outputs struct {
+	files closers
+	// besideStderr writes to the outputs that are not standard error.
+	besideStderr slog.Handler
+}
+
+// Close closes the files.
+func (o *Outputs) Close() error { return o.files.Close() }
+
+// LogFatal logs the error that ends the process, whatever the log level. It skips standard error, where the caller prints it.
+func (o *Outputs) LogFatal(err error) {
+	r := slog.NewRecord(time.Now(), slog.LevelError, "exiting", 0)
+	r.AddAttrs(slog.String("error", err.Error()))
+	_ = o.besideStderr.Handle(context.Background(), r) // standard error still gets it
+}
+
 // OpenLog returns the logger that the configuration asks for. stdout and stderr
-// are the process's; other outputs are opened, and closed by the closer. The
+// are the process's; other outputs are opened, and closed by Outputs.Close. The
 // outputs are written one after the other.
-func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, io.Closer, error) {
+func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, *Outputs, error) {
 	var (
-		outputs []io.Writer
-		files   closers
+		all, beside []io.Writer
+		files       closers
 	)
 	for _, name := range c.LogOutputs {
+		w := stdout
 		switch {
-		case name == "stdout":
-			outputs = append(outputs, stdout)
 		case isStderr(name):
-			outputs = append(outputs, stderr)
-		default:
+			w = stderr
+		case name != "stdout":
 			f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 			if err != nil {
 				return nil, nil, errors.Join(fmt.Errorf("open log output: %w", err), files.Close())
 			}
-			outputs, files = append(outputs, f), append(files, f)
+			w, files = f, append(files, f)
+		}
+		if all = append(all, w); !isStderr(name) && !sameFile(w, stderr) {
+			beside = append(beside, w)
 		}
 	}
-	return slog.New(c.logHandler(io.MultiWriter(outputs...))), files, nil
+	return slog.New(c.logHandler(io.MultiWriter(all...))), &Outputs{files, c.logHandler(io.MultiWriter(beside...))}, nil
+}
+
+// sameFile reports whether two writers are the same file, terminal or pipe.
+func sameFile(a, b io.Writer) bool {
+	stat := func(w io.Writer) (info fs.FileInfo) {
+		if f, ok := w.(*os.File); ok {
+			info, _ = f.Stat() // nil differs from every file
+		}
+		return info
+	}
+	return os.SameFile(stat(a), stat(b))
 }
 
 // isStderr reports whether a log output is standard error, which systemd passes to its journal.

@@ -24,6 +24,8 @@ var (
 type UsageError struct {
 	// Err is what is wrong.
 	Err error
+	// Partial has the settings that Parse could read, so that the error can be logged. It may be nil.
+	Partial *Config
 }
 
 // Error returns what is wrong.
@@ -47,8 +49,11 @@ func Parse(args, environ []string) (*Config, error) {
 		return nil, ErrVersion
 	}
 	validate := p.config.Validate
-	if complete := p.run(environment(environ)); !complete || len(p.problems) > 0 && !validate {
+	switch complete := p.run(environment(environ)); {
+	case !complete:
 		return nil, p.problems[0]
+	case len(p.problems) > 0 && !validate:
+		return nil, &UsageError{Err: errors.Unwrap(p.problems[0]), Partial: p.config}
 	}
 	p.config.Validate, p.config.Problems = validate, p.problems
 	p.config.warnOfEmptyToken(environ)
