@@ -7,13 +7,10 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -33,6 +30,9 @@ type member struct {
 	// address is the host and port.
 	address string
 	conn    *grpc.ClientConn
+	version string
+	// closed is set while the member's port was last seen closed, and not open again.
+	closed bool
 }
 
 // connect checks that the endpoints and the members correspond one to one.
@@ -53,7 +53,7 @@ func (m *migration) connect(ctx context.Context) error {
 		if err != nil {
 			return explainSilence(endpoint, err)
 		}
-		m.members = append(m.members, member{address, conn})
+		m.members = append(m.members, member{address: address, conn: conn})
 		s, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 		if err != nil {
 			return explainSilence(endpoint, err)
@@ -65,6 +65,7 @@ func (m *migration) connect(ctx context.Context) error {
 		if s.IsLearner {
 			return fmt.Errorf("endpoint %s is a learner; promote or remove it first", endpoint)
 		}
+		m.members[len(m.members)-1].version = s.Version
 		missing = slices.Delete(missing, i, i+1)
 	}
 	if len(missing) > 0 {
@@ -88,20 +89,32 @@ func (m *migration) disconnect() {
 	}
 }
 
-// Refuses reports whether an address refuses connections. A timeout may be a partition, so it does not count.
-func Refuses(ctx context.Context, address string) bool {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-	if err == nil {
-		_ = conn.Close() // it was not used
-	}
-	return errors.Is(err, syscall.ECONNREFUSED)
+// responds reports whether a member responds to a request that needs no quorum.
+func (m member) responds(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := pb.NewMaintenanceClient(m.conn).Status(ctx, &pb.StatusRequest{})
+	return err == nil
 }
 
-// stopped reports whether every member has stopped.
-func (m *migration) stopped(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
-	return !slices.ContainsFunc(m.members, func(member member) bool { return !m.Stopped(ctx, member.address) })
+// patiently runs work whose duration grows with the data. It gives up only if the member stops responding.
+func (m *migration) patiently(ctx context.Context, at member, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	heard := time.Now()
+	stop := repeat(ctx, m.Timeout/5, func(ctx context.Context) {
+		if at.responds(ctx, m.Timeout) {
+			heard = time.Now()
+		} else if time.Since(heard) > m.Timeout {
+			cancel(fmt.Errorf("member %s has not responded for %v; check it and the network", at.address, m.Timeout))
+		}
+	})
+	defer stop()
+	err := work(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 func (m *migration) alarm(ctx context.Context, conn *grpc.ClientConn, action pb.AlarmRequest_AlarmAction) ([]*pb.AlarmMember, error) {
@@ -138,70 +151,4 @@ func (m *migration) freeze(ctx context.Context) error {
 func (m *migration) thaw(ctx context.Context) error {
 	_, err := m.alarm(ctx, m.Client.ActiveConnection(), pb.AlarmRequest_DEACTIVATE)
 	return err
-}
-
-// state identifies the contents of a cluster.
-type state struct {
-	revision, keys int64
-	authRevision   uint64
-}
-
-// allKeys is both the key and the range end of the whole key space.
-var allKeys = []byte{0}
-
-// read returns the linearizable state, which the member at conn then holds.
-func (m *migration) read(ctx context.Context, conn *grpc.ClientConn) (state, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
-	auth, err := pb.NewAuthClient(conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	if err != nil && status.Code(err) != codes.Unimplemented { // etcd has the call since 3.5
-		return state{}, err
-	}
-	if err != nil && !m.warned {
-		m.warned = true
-		m.Say("warning: etcd 3.4 does not report auth changes; do not change users or roles, or enable or disable auth, until the new cluster runs")
-	}
-	all, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, CountOnly: true})
-	return state{revision: all.GetHeader().GetRevision(), keys: all.GetCount(), authRevision: auth.GetAuthRevision()}, err
-}
-
-// verify checks that the cluster is still frozen in the saved state.
-func (m *migration) verify(ctx context.Context) (err error) {
-	began := time.Now()
-	defer func() {
-		if err == nil {
-			m.verified = began
-		}
-	}()
-	conn := m.Client.ActiveConnection()
-	if frozen, err := m.frozen(ctx, conn); err != nil {
-		return err
-	} else if !frozen {
-		return errThawed
-	}
-	now, err := m.read(ctx, conn)
-	if err != nil || now == m.saved {
-		return err
-	}
-	if now.keys != m.saved.keys || now.authRevision != m.saved.authRevision {
-		return errChanged
-	}
-	// Latchkey's revision also rises without a write.
-	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
-	defer cancel()
-	newer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, MinModRevision: m.saved.revision + 1, KeysOnly: true, Limit: 1})
-	if err != nil {
-		return err
-	}
-	if len(newer.Kvs) > 0 {
-		return errChanged
-	}
-	m.saved = now
-	return nil
-}
-
-// denied reports whether a change of the users has locked the command out.
-func denied(err error) bool {
-	err = rpctypes.Error(err)
-	return errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrUserEmpty)
 }

@@ -129,7 +129,7 @@ func (k *keeper) outlived(leases map[int64]bool, stopped time.Time) error {
 	defer func() { <-k.busy }()
 	for id := range leases {
 		if last := k.leases[id]; elapsed(last.sent, stopped) >= last.ttl {
-			return fmt.Errorf("lease %x may have expired before the last member stopped, so its lock may have a new holder; kill all members at once next time", id)
+			return fmt.Errorf("lease %x may have expired before the last member stopped, so its lock may have a new holder; stop all members at once next time", id)
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,14 +26,16 @@ import (
 type fixture struct {
 	*latchkeytest.Server
 
-	t *testing.T
-	m *migration
+	t    *testing.T
+	m    *migration
+	said []string
 }
 
 func newFixture(t *testing.T, s *latchkeytest.Server) *fixture {
 	t.Helper()
-	c := Config{Client: s.Client, Timeout: time.Minute, ToEtcd: true, Path: filepath.Join(t.TempDir(), "db"), Stopped: Refuses, Say: func(string) {}}
-	return &fixture{s, t, &migration{Config: c, keeper: newKeeper(s.Client)}}
+	c := Config{Client: s.Client, Timeout: time.Minute, ToEtcd: true, Path: filepath.Join(t.TempDir(), "db"), Probe: Probe}
+	c.Say, c.Progress = func(string) {}, func(string) {}
+	return &fixture{Server: s, t: t, m: &migration{Config: c, keeper: newKeeper(s.Client)}}
 }
 
 func (f *fixture) must(_ any, err error) {
@@ -49,19 +52,36 @@ func (f *fixture) hold(value string, ttl int64) clientv3.LeaseID {
 	return lease.ID
 }
 
-// run migrates, and calls saved when the snapshot exists. It checks that only a success leaves a file.
+func alwaysClosed(context.Context, string) Port { return Closed }
+
+// files lists the snapshot's directory.
+func (f *fixture) files() (names []string) {
+	entries, _ := os.ReadDir(filepath.Dir(f.m.Path))
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
+}
+
+// run migrates, and calls saved when the snapshot exists. It checks that the snapshot is never deleted,
+// that only a success leaves it under its name, and that no other file remains.
 func (f *fixture) run(ctx context.Context, saved func()) error {
+	want := slices.DeleteFunc(f.files(), func(name string) bool { return name == "db.migrate-lock" })
 	f.m.Say = func(text string) {
+		f.said = append(f.said, text)
 		if strings.HasPrefix(text, "frozen at") {
+			want = append(want, "")
 			saved()
 		}
 	}
 	err := Run(ctx, f.m.Config)
-	if left, _ := os.ReadDir(filepath.Dir(f.m.Path)); (len(left) > 0) != (err == nil) {
+	if left := f.files(); len(left) != len(want) || slices.Contains(left, "db") != (err == nil) {
 		f.t.Errorf("files after result %v: %v", err, left)
 	}
 	return err
 }
+
+func (f *fixture) timesSaid(text string) int { return strings.Count(strings.Join(f.said, "\n"), text) }
 
 func (f *fixture) isFrozen() bool {
 	_, err := f.Client.Put(f.t.Context(), "probe", "")
@@ -69,14 +89,14 @@ func (f *fixture) isFrozen() bool {
 }
 
 // intercept gives the command its own client, whose unary requests fail if before does.
-func (f *fixture) intercept(before func(request any) error) {
+func (f *fixture) intercept(before func(request any) error, more ...grpc.DialOption) {
 	hook := func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if err := before(req); err != nil {
 			return err
 		}
 		return invoke(ctx, method, req, resp, conn, opts...)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: f.Client.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(hook)}})
+	client, err := clientv3.New(clientv3.Config{Endpoints: f.Client.Endpoints(), Logger: zap.NewNop(), DialOptions: append(more, grpc.WithChainUnaryInterceptor(hook))})
 	f.must(client, err)
 	f.t.Cleanup(func() { _ = client.Close() })
 	f.m.Client = client
@@ -113,7 +133,7 @@ func TestWarnsOnceWithoutAuthStatus(t *testing.T) {
 		})
 		warnings := 0
 		f.m.Say = func(text string) { warnings += strings.Count(text, "users or roles") }
-		f.m.Stopped = func(context.Context, string) bool { return true }
+		f.m.Probe = alwaysClosed
 		if f.must(nil, Run(t.Context(), f.m.Config)); warnings != want {
 			t.Errorf("%d warnings if AuthStatus returns %v", warnings, code)
 		}
@@ -218,7 +238,7 @@ func TestSecondRunWithTheSameFileFails(t *testing.T) {
 	f := newFixture(t, latchkeytest.Start(t))
 	f.must(nil, os.WriteFile(f.m.Path+".migrate-lock", nil, 0o600)) // from a killed run
 	second := f.m.Config
-	second.Stopped = func(context.Context, string) bool { return true }
+	second.Probe = alwaysClosed
 	f.intercept(func(request any) error {
 		for i := 0; i < 2 && freezes(request); i++ { // a rejected run must leave the lock in place
 			if err := Run(t.Context(), second); err == nil || !strings.Contains(err.Error(), "another latchkey migrate") || f.isFrozen() {

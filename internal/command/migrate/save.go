@@ -23,6 +23,17 @@ import (
 
 var errDirection = errors.New("--to names the kind of cluster that runs at --endpoints; give the old cluster's endpoints and the new cluster's kind")
 
+// contents describes a snapshot.
+type contents struct {
+	// revision is the old cluster's.
+	revision, keys, bytes int64
+	auth                  authState
+	// leases has the granted TTLs in seconds, by ID.
+	leases map[int64]int64
+	// readTime is how long it took to read and check all records.
+	readTime time.Duration
+}
+
 // save creates the snapshot. The file appears only after it has been verified, at settled or later.
 func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	if m.saved, err = m.read(ctx, m.members[0].conn); err != nil {
@@ -31,16 +42,19 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	if err := m.adoptLeases(ctx); err != nil {
 		return err
 	}
-	return m.fetch(ctx, func(path string, count int64) error {
-		if count != m.saved.keys {
-			return errChanged
+	return m.fetch(ctx, "snapshot", func(path string, c contents) error {
+		if err := m.checkAuth(c); err != nil {
+			return err
 		}
+		m.saved.revision, m.keys = c.revision, c.keys
 		if m.ToEtcd { // the conversion has updated attached
 			if err := m.adoptLeases(ctx); err != nil {
 				return err
 			}
 		}
+		m.Progress("waiting for writes that were in flight at the freeze")
 		timing.Sleep(ctx, time.Until(settled))
+		m.Progress("comparing the snapshot with the old cluster")
 		if err := m.verify(ctx); err != nil {
 			return err
 		}
@@ -48,58 +62,81 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	})
 }
 
-// fetch downloads, converts and validates a snapshot. Its file is deleted after use returns.
-func (m *migration) fetch(ctx context.Context, use func(path string, count int64) error) error {
+// fetch downloads, converts and validates a snapshot, which progress reports call name. Its file is deleted after use returns.
+func (m *migration) fetch(ctx context.Context, name string, use func(path string, c contents) error) error {
 	dir, err := os.MkdirTemp(filepath.Dir(m.Path), filepath.Base(m.Path)+".part-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a leftover does not affect the snapshot
+	path, revision, err := m.obtain(ctx, name, dir)
+	if err != nil {
+		return err
+	}
+	m.Progress("checking the " + name)
+	c, err := inspect(path)
+	if err != nil {
+		return err
+	}
+	if m.ToEtcd { // the conversion has raised the revision
+		c.revision = revision
+	}
+	return use(path, c)
+}
+
+// obtain puts a snapshot in etcd's format into dir, and returns its path. If it converts a backup, it also returns that
+// backup's revision. It leaves no file open, because Windows could not rename it.
+func (m *migration) obtain(ctx context.Context, name, dir string) (path string, revision int64, err error) {
 	f, err := os.OpenFile(filepath.Join(dir, "received"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return err
+		return "", 0, err
 	}
 	defer func() { _ = f.Close() }() // download syncs it
-	size, err := m.download(ctx, f)
-	if err != nil {
-		return fmt.Errorf("save the snapshot: %w", err)
-	}
-	result := f.Name()
-	switch {
-	case etcdsnapshot.Is(io.NewSectionReader(f, 0, size)) == m.ToEtcd:
-		err = errDirection
-	case m.ToEtcd:
-		result = filepath.Join(dir, "converted")
-		err = m.convert(result, f, size)
-	}
-	if err != nil {
+	var size int64
+	if err := m.patiently(ctx, m.members[0], func(ctx context.Context) (err error) {
+		size, err = m.download(ctx, name, f)
 		return err
+	}); err != nil {
+		return "", 0, fmt.Errorf("save the %s: %w", name, err)
 	}
-	snapshot, err := etcdsnapshot.Open(result, false)
+	if etcdsnapshot.Is(io.NewSectionReader(f, 0, size)) == m.ToEtcd {
+		return "", 0, errDirection
+	}
+	if !m.ToEtcd {
+		return f.Name(), 0, nil
+	}
+	m.Progress("converting the " + name)
+	path = filepath.Join(dir, "converted")
+	revision, err = m.convert(path, f, size)
+	return path, revision, err
+}
+
+// inspect validates a snapshot in etcd's format.
+func inspect(path string) (contents, error) {
+	began := time.Now()
+	snapshot, err := etcdsnapshot.Open(path, false)
 	if err != nil {
-		return err
+		return contents{}, err
 	}
-	if err := snapshot.Close(); err != nil {
-		return err
-	}
-	return use(result, int64(snapshot.Summary().Keys))
+	summary := snapshot.Summary()
+	c := contents{revision: summary.Revision, keys: int64(summary.Keys), bytes: summary.Size, leases: snapshot.Leases(), readTime: time.Since(began)}
+	c.auth.enabled, c.auth.revision = snapshot.Auth()
+	return c, snapshot.Close()
 }
 
 // download uses the member that save has read from, because etcd's snapshot is not linearizable.
-func (m *migration) download(ctx context.Context, f *os.File) (size int64, err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silence := time.AfterFunc(m.Timeout, func() { cancel(context.DeadlineExceeded) })
-	defer silence.Stop()
+func (m *migration) download(ctx context.Context, name string, f *os.File) (size int64, err error) {
+	from := m.members[0]
+	m.Progress(fmt.Sprintf("waiting for %s to prepare the %s", from.address, name))
 	// clientv3 logs in at any member for each stream, and this one may not know the token yet.
 	for retry := true; retry; retry = size == 0 && errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
 		var stream pb.Maintenance_SnapshotClient
-		stream, err = pb.NewMaintenanceClient(m.members[0].conn).Snapshot(ctx, &pb.SnapshotRequest{})
+		stream, err = pb.NewMaintenanceClient(from.conn).Snapshot(ctx, &pb.SnapshotRequest{})
 		for err == nil {
 			var chunk *pb.SnapshotResponse
 			if chunk, err = stream.Recv(); err == nil {
-				silence.Reset(m.Timeout)
 				size += int64(len(chunk.Blob))
+				m.Progress(fmt.Sprintf("receiving the %s from %s: %d of %d MiB", name, from.address, size>>20, (uint64(size)+chunk.RemainingBytes)>>20))
 				_, err = f.Write(chunk.Blob)
 			}
 		}
@@ -107,13 +144,13 @@ func (m *migration) download(ctx context.Context, f *os.File) (size int64, err e
 	if errors.Is(err, io.EOF) {
 		return size, f.Sync()
 	}
-	return 0, errors.Join(context.Cause(ctx), err)
+	return 0, err
 }
 
-// convert writes a Latchkey backup as an etcd snapshot.
-func (m *migration) convert(path string, from io.ReaderAt, size int64) error {
+// convert writes a Latchkey backup as an etcd snapshot, and returns the backup's revision.
+func (m *migration) convert(path string, from io.ReaderAt, size int64) (int64, error) {
 	m.attached = make(map[int64]bool)
-	_, err := backup.Read(io.NewSectionReader(from, 0, size), size, backup.Contents{Key: func(kv *mvccpb.KeyValue) error {
+	summary, err := backup.Read(io.NewSectionReader(from, 0, size), size, backup.Contents{Key: func(kv *mvccpb.KeyValue) error {
 		if kv.Lease == 0 {
 			return nil
 		}
@@ -127,7 +164,7 @@ func (m *migration) convert(path string, from io.ReaderAt, size int64) error {
 		return nil
 	}})
 	if err != nil {
-		return err
+		return 0, err
 	}
-	return etcdsnapshot.Export(path, io.NewSectionReader(from, 0, size), size)
+	return summary.Revision, etcdsnapshot.Export(path, io.NewSectionReader(from, 0, size), size)
 }

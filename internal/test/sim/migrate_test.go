@@ -104,7 +104,13 @@ func (m *migration) run(restore func()) error {
 	saved := make(chan struct{})
 	config := migrate.Config{
 		Client: m.dial(m.endpoints, grpc.WithChainUnaryInterceptor(link)), Timeout: 5 * time.Second, Settle: callTimeout, ToEtcd: true, Path: m.path,
-		Stopped: func(context.Context, string) bool { return m.killed.Load() },
+		Probe: func(context.Context, string) migrate.Port {
+			if m.killed.Load() {
+				return migrate.Closed
+			}
+			return migrate.Open
+		},
+		Progress: func(string) {},
 		Say: func(text string) {
 			if strings.HasPrefix(text, "frozen at") {
 				close(saved)

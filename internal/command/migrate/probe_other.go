@@ -1,0 +1,8 @@
+//go:build !windows
+
+package migrate
+
+import "syscall"
+
+// errRefused is the error of a refused connection.
+const errRefused = syscall.ECONNREFUSED
