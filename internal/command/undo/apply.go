@@ -44,20 +44,18 @@ var (
 )
 
 type applier struct {
-	history
+	*tombstones
 
-	// since is the first revision whose deletions are conflicts.
-	since            int64
-	ignoreCompaction bool
-	report           func(Change, Outcome)
+	report func(Change, Outcome)
 }
 
 // Apply carries out a plan, and reports each change once. After an error, the outcome of the unreported changes is unknown.
 // It is idempotent.
 func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction bool, report func(Change, Outcome)) error {
 	total, handled := 0, 0
-	h, err := readPlan(plan, func(Change) error {
-		if total++; total%progressStep == 1 {
+	var last []byte
+	h, err := readPlan(plan, func(c Change) error {
+		if last, total = c.Key, total+1; total%progressStep == 1 {
 			s.progress(fmt.Sprintf("verifying the plan: %d changes", total))
 		}
 		return ctx.Err()
@@ -72,7 +70,7 @@ func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction 
 	if now.ClusterId != h.Cluster || now.Revision < h.Base {
 		return errOtherCluster
 	}
-	a := applier{history: history{store: s}, since: h.Base + 1, ignoreCompaction: ignoreCompaction, report: report}
+	a := applier{tombstones: newTombstones(s, h.Base, keys.Next(last), ignoreCompaction), report: report}
 	defer a.close()
 	var batch []Change
 	size := 0
@@ -164,23 +162,12 @@ func (a *applier) written(ctx context.Context, batch []Change) (map[string]Outco
 			absent[string(c.Key)] = true
 		}
 	}
-	// A comparison cannot tell whether an absent key has existed in the meantime.
-	for len(absent) > 0 {
-		watch := &pb.WatchCreateRequest{Key: batch[0].Key, RangeEnd: keys.Next(batch[len(batch)-1].Key), StartRevision: a.since}
-		compacted, err := a.deletions(ctx, watch, resp.Header.Revision, func(e *mvccpb.Event) {
-			if absent[string(e.Kv.Key)] {
-				outcomes[string(e.Kv.Key)] = Conflict
-			}
-		})
-		if err != nil || compacted == 0 {
-			return outcomes, err
-		}
-		if !a.ignoreCompaction {
-			return nil, errCompacted
-		}
-		a.since = max(compacted, a.since+1)
+	if len(absent) == 0 {
+		return outcomes, nil
 	}
-	return outcomes, nil
+	// A comparison cannot tell whether an absent key has existed in the meantime.
+	span := keys.Span{Start: batch[0].Key, End: keys.Next(batch[len(batch)-1].Key)}
+	return outcomes, a.visitDeleted(ctx, span, absent, resp.Header.Revision, func(key string) { outcomes[key] = Conflict })
 }
 
 // classify returns the outcome for a key that was written after the plan.
