@@ -151,6 +151,24 @@ func TestBackupsDoNotDelayMembers(t *testing.T) {
 	c.awaitVoters()
 }
 
+// An unmounted destination is missing or empty, like that of a new cluster.
+func TestTokensGrowWithoutTheDestination(t *testing.T) {
+	t.Parallel()
+	for _, unmounted := range []string{"missing", "empty"} {
+		t.Run(unmounted, func(t *testing.T) {
+			t.Parallel()
+			dir := filepath.Join(t.TempDir(), "backups")
+			c := newCluster(t, 1, "--backup-url", dir)
+			c.backedUp(dir)
+			check(t, os.RemoveAll(dir))
+			if unmounted == "empty" {
+				check(t, os.Mkdir(dir, 0o700))
+			}
+			c.startsAtTheClock()
+		})
+	}
+}
+
 func TestUnlistableDestination(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
@@ -188,8 +206,8 @@ func TestEmptyNodeAndS3(t *testing.T) {
 			continue
 		}
 		c.start(c.machines...)
-		if rev := c.machines[0].node.cluster.State().Cluster.FirstRevision; rev != 0 {
-			t.Errorf("a new cluster starts at revision %d", rev)
+		if rev := c.machines[0].node.cluster.State().Cluster.FirstRevision; rev == 0 {
+			t.Error("a new cluster with --backup-url does not start at the restore clock")
 		}
 	}
 }

@@ -134,8 +134,8 @@ func TestRollbackIsDetectedLate(t *testing.T) {
 			c := newCluster(t, 1, "--backup-url", dir, "--backup-interval=1s", "--initial-splits="+splits)
 			c.start(c.machines...)
 			c.awaitBackup()
+			successor := c.machines[0].node.cluster.State().Cluster.FirstRevision + 1_000_000
 			c.stop(c.machines...)
-			const successor = 1_000_000
 			storeBackup(t, dir, 0, backupWith(t, successor, "v"))
 			check(t, os.Rename(dir, dir+".away"))
 			check(t, os.Symlink(dir, dir)) // a loop fails every access

@@ -193,9 +193,8 @@ func (g *Guard) noteBackups(found Backups, err error) {
 	case missing && g.autoRestore && !g.allowEmpty:
 		e.backups = "the bucket or directory of --backup-url does not exist; mount it or fix the URL, or create it if this is a new cluster" + remedy
 	case missing, err == nil && found.Name == "":
-		if g.autoRestore { // the destination may be wrong or unmounted, and tokens must grow all the same
-			e.known.ClockAbove = max(e.known.ClockAbove, 1)
-		}
+		// The destination may be wrong or unmounted, and tokens must grow all the same.
+		e.known.ClockAbove = max(e.known.ClockAbove, 1)
 	case g.allowEmpty && !g.autoRestore:
 		e.known.ClockAbove = max(e.known.ClockAbove, found.Revision+1)
 	case err != nil:
