@@ -67,7 +67,7 @@ func (u *undoRun) command(run func(*process, *undo.Store) error) {
 	u.insist(u.rnd, func(p *process) error {
 		conn, stop := p.serveAPI()
 		defer stop()
-		return run(p, undo.NewStore(conn, time.Second))
+		return run(p, undo.NewStore(conn, time.Second, func(string) {}))
 	})
 }
 
