@@ -33,7 +33,7 @@ type connectionFlags struct {
 func newConnectionFlags(c *connection) *connectionFlags {
 	set := pflag.NewFlagSet("connection", pflag.ContinueOnError)
 	f := &connectionFlags{connection: c, set: set, lookup: srv.GetClient}
-	set.Var(&f.list, "endpoints", "comma-separated `addresses` of the nodes; may be repeated")
+	set.Var(&f.list, "endpoints", "comma-separated `addresses` of the nodes")
 	set.StringVar(&c.user, "user", "", "authenticate as `name[:password]`; a terminal is prompted for a missing password")
 	set.StringVar(&c.password, "password", "", "password for --user")
 	set.StringVar(&c.token, "auth-jwt-token", "", "authenticate with this `token` instead of --user")
@@ -66,6 +66,9 @@ func (c *connection) register(cmd *cobra.Command, environ []string) {
 	cmd.PersistentFlags().AddFlagSet(f.set)
 	cmd.PersistentPreRunE = func(running *cobra.Command, _ []string) (err error) {
 		running.SetContext(context.WithValue(running.Context(), connectionKey{}, c))
+		if len(f.list) > 1 {
+			say(running.ErrOrStderr(), "warning: only the last --endpoints applies; separate several addresses with commas")
+		}
 		if err := f.resolve(environ); err != nil || !c.lacksPassword() {
 			return err
 		}
@@ -140,18 +143,18 @@ func applyEnvironment(set *pflag.FlagSet, environ []string) (err error) {
 // endpointList is the values of --endpoints, or nil if there are none.
 type endpointList []string
 
-// String returns the addresses, separated by commas.
+// String returns the last value. etcdctl would join them, but a released script may override a default with another cluster.
 func (l *endpointList) String() string {
 	if *l == nil {
 		return defaultEndpoint
 	}
-	return strings.Join(*l, ",")
+	return (*l)[len(*l)-1]
 }
 
 // Type makes the help text quote the default.
 func (*endpointList) Type() string { return "string" }
 
-// Set adds addresses.
+// Set adds a value.
 func (l *endpointList) Set(addresses string) error {
 	*l = append(*l, addresses)
 	return nil

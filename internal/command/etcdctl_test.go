@@ -106,7 +106,7 @@ func TestConnectionFlags(t *testing.T) {
 		ok            func(*connection) bool
 	}{
 		{"", "", func(c *connection) bool { return c.endpoints == defaultEndpoint && !c.requireTLS && c.keepAlive == 0 }},
-		{"--endpoints a,b --endpoints c", "ETCDCTL_ENDPOINTS=d", func(c *connection) bool { return c.endpoints == "a,b,c" }},
+		{"--endpoints a,b --endpoints c", "ETCDCTL_ENDPOINTS=d", func(c *connection) bool { return c.endpoints == "c" }},
 		{"", "ETCDCTL_ENDPOINTS=d ETCDCTL_INSECURE_TRANSPORT=false ETCDCTL_DEBUG=true", func(c *connection) bool { return c.endpoints == "d" && c.requireTLS }},
 		{"--keepalive-time 1m", "ETCDCTL_KEEPALIVE_TIMEOUT=1s", func(c *connection) bool { return c.keepAlive == time.Minute && c.keepAliveTimeout == time.Second }},
 		{"--user u --auth-jwt-token t", "", func(c *connection) bool { return c.token == "t" && !c.lacksPassword() }},

@@ -48,7 +48,7 @@ func TestSnapshotSave(t *testing.T) {
 	if kept, _ := os.ReadFile(path); string(kept) != "earlier" {
 		t.Errorf("a failure left %q", kept)
 	}
-	n.run("--endpoints "+silentEndpoint(t)+" --user root:secret snapshot --endpoints "+n.Endpoint+" save @backup", 0, "Snapshot saved at "+path)
+	n.run("--endpoints "+silentEndpoint(t)+","+n.Endpoint+" snapshot --user root:secret save @backup", 0, "Snapshot saved at "+path)
 	n.run("--endpoints ignored snapshot status @backup -w json", 0, `"totalKey":2`)
 	n.run("snapshot save @backup -w json --user root:secret", 0, `"endpoint":"`+n.Endpoint+`","stale":false`)
 	info, err := os.Stat(path)
@@ -142,9 +142,9 @@ func TestSnapshotSaveFromFaultyNodes(t *testing.T) {
 		{[]*scriptedNode{{leaderless: true, snapshot: sending(whole)}}, true, "may lack the latest writes"},
 	} {
 		dir := t.TempDir()
-		line := "snapshot save --command-timeout=2s " + filepath.Join(dir, "backup")
+		line := "snapshot save --command-timeout=2s " + filepath.Join(dir, "backup") + " --endpoints "
 		for _, node := range tc.nodes {
-			line += " --endpoints " + node.listen(t)
+			line += node.listen(t) + ","
 		}
 		code, out := execute(t, line)
 		got, _ := os.ReadFile(filepath.Join(dir, "backup"))
