@@ -15,6 +15,8 @@ import (
 const (
 	// examples bounds the short leases that a forecast lists.
 	examples = 10
+	// startsPerRestore relates a restore to the part of a node's start that grows with the data, which indexes the keys.
+	startsPerRestore = 8
 	// clientTick is the interval at which clientv3 sends due renewals and retries a broken stream.
 	clientTick = 500 * time.Millisecond
 )
@@ -32,7 +34,7 @@ type Forecast struct {
 	Members     int
 	Keys, Bytes int64
 	Leases      int
-	// Snapshot, Restore and Switch are the parts of the pause of writes. Switch includes the time that etcd takes to load its keys.
+	// Snapshot, Restore and Switch are the parts of the pause of writes. Switch includes the time that a new member takes to index its keys.
 	Snapshot, Restore, Switch time.Duration
 	// Renewals is the longest time for which a clientv3 cannot renew.
 	Renewals time.Duration
@@ -56,10 +58,10 @@ func Rehearse(ctx context.Context, c Config, r Rehearsal) (forecast Forecast, er
 		if frozen {
 			m.Say("warning: an earlier migration has frozen the cluster; to cancel it, run: etcdctl alarm disarm")
 		}
-		if _, err := m.read(ctx, m.members[0].conn); err != nil {
+		began := time.Now()
+		if err := m.catchUp(ctx); err != nil {
 			return err
 		}
-		began := time.Now()
 		return m.fetch(ctx, "snapshot", func(path string, c contents) error {
 			m.warnOfAuth(c)
 			forecast = Forecast{Members: len(m.members), Keys: c.keys, Bytes: c.bytes, Leases: len(c.leases), Snapshot: time.Since(began), Switch: r.Switch}
@@ -88,6 +90,7 @@ func (m *migration) timeRestore(ctx context.Context, r Rehearsal, path string, c
 		return fmt.Errorf("restore the snapshot: %w", err)
 	}
 	f.Restore = time.Since(began)
+	f.Switch += f.Restore / startsPerRestore
 	return nil
 }
 

@@ -25,9 +25,8 @@ var errDirection = errors.New("--to names the kind of cluster that runs at --end
 
 // contents describes a snapshot.
 type contents struct {
-	// revision is the old cluster's.
-	revision, keys, bytes int64
-	auth                  authState
+	keys, bytes int64
+	auth        authState
 	// leases has the granted TTLs in seconds, by ID.
 	leases map[int64]int64
 	// readTime is how long it took to read and check all records.
@@ -35,8 +34,8 @@ type contents struct {
 }
 
 // save creates the snapshot. The file appears only after it has been verified, at settled or later.
-func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
-	if m.saved, err = m.read(ctx, m.members[0].conn); err != nil {
+func (m *migration) save(ctx context.Context, settled time.Time) error {
+	if err := m.catchUp(ctx); err != nil {
 		return err
 	}
 	if err := m.adoptLeases(ctx); err != nil {
@@ -46,7 +45,9 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 		if err := m.checkAuth(c); err != nil {
 			return err
 		}
-		m.saved.revision, m.keys = c.revision, c.keys
+		if c.keys != m.keys {
+			return errChanged
+		}
 		if m.ToEtcd { // the conversion has updated attached
 			if err := m.adoptLeases(ctx); err != nil {
 				return err
@@ -62,6 +63,21 @@ func (m *migration) save(ctx context.Context, settled time.Time) (err error) {
 	})
 }
 
+// catchUp notes the cluster's state at the first member, which then holds that state. Neither etcd's snapshot nor Latchkey's
+// is certain to be linearizable. It counts all keys, because a Latchkey node can lag in any one shard.
+func (m *migration) catchUp(ctx context.Context) (err error) {
+	first := m.members[0]
+	m.Progress("counting the keys at " + first.address)
+	if m.saved, err = m.read(ctx, first.conn); err != nil {
+		return err
+	}
+	return m.patiently(ctx, first, func(ctx context.Context) error {
+		all, err := pb.NewKVClient(first.conn).Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, CountOnly: true})
+		m.saved.revision, m.keys = all.GetHeader().GetRevision(), all.GetCount()
+		return err
+	})
+}
+
 // fetch downloads, converts and validates a snapshot, which progress reports call name. Its file is deleted after use returns.
 func (m *migration) fetch(ctx context.Context, name string, use func(path string, c contents) error) error {
 	dir, err := os.MkdirTemp(filepath.Dir(m.Path), filepath.Base(m.Path)+".part-")
@@ -69,7 +85,7 @@ func (m *migration) fetch(ctx context.Context, name string, use func(path string
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a leftover does not affect the snapshot
-	path, revision, err := m.obtain(ctx, name, dir)
+	path, err := m.obtain(ctx, name, dir)
 	if err != nil {
 		return err
 	}
@@ -78,18 +94,14 @@ func (m *migration) fetch(ctx context.Context, name string, use func(path string
 	if err != nil {
 		return err
 	}
-	if m.ToEtcd { // the conversion has raised the revision
-		c.revision = revision
-	}
 	return use(path, c)
 }
 
-// obtain puts a snapshot in etcd's format into dir, and returns its path. If it converts a backup, it also returns that
-// backup's revision. It leaves no file open, because Windows could not rename it.
-func (m *migration) obtain(ctx context.Context, name, dir string) (path string, revision int64, err error) {
+// obtain puts a snapshot in etcd's format into dir, and returns its path. It leaves no file open, because Windows could not rename it.
+func (m *migration) obtain(ctx context.Context, name, dir string) (string, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "received"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return "", 0, err
+		return "", err
 	}
 	defer func() { _ = f.Close() }() // download syncs it
 	var size int64
@@ -97,18 +109,17 @@ func (m *migration) obtain(ctx context.Context, name, dir string) (path string, 
 		size, err = m.download(ctx, name, f)
 		return err
 	}); err != nil {
-		return "", 0, fmt.Errorf("save the %s: %w", name, err)
+		return "", fmt.Errorf("save the %s: %w", name, err)
 	}
 	if etcdsnapshot.Is(io.NewSectionReader(f, 0, size)) == m.ToEtcd {
-		return "", 0, errDirection
+		return "", errDirection
 	}
 	if !m.ToEtcd {
-		return f.Name(), 0, nil
+		return f.Name(), nil
 	}
 	m.Progress("converting the " + name)
-	path = filepath.Join(dir, "converted")
-	revision, err = m.convert(path, f, size)
-	return path, revision, err
+	path := filepath.Join(dir, "converted")
+	return path, m.convert(path, f, size)
 }
 
 // inspect validates a snapshot in etcd's format.
@@ -119,12 +130,12 @@ func inspect(path string) (contents, error) {
 		return contents{}, err
 	}
 	summary := snapshot.Summary()
-	c := contents{revision: summary.Revision, keys: int64(summary.Keys), bytes: summary.Size, leases: snapshot.Leases(), readTime: time.Since(began)}
+	c := contents{keys: int64(summary.Keys), bytes: summary.Size, leases: snapshot.Leases(), readTime: time.Since(began)}
 	c.auth.enabled, c.auth.revision = snapshot.Auth()
 	return c, snapshot.Close()
 }
 
-// download uses the member that save has read from, because etcd's snapshot is not linearizable.
+// download uses the member that catchUp has read from.
 func (m *migration) download(ctx context.Context, name string, f *os.File) (size int64, err error) {
 	from := m.members[0]
 	m.Progress(fmt.Sprintf("waiting for %s to prepare the %s", from.address, name))
@@ -147,10 +158,10 @@ func (m *migration) download(ctx context.Context, name string, f *os.File) (size
 	return 0, err
 }
 
-// convert writes a Latchkey backup as an etcd snapshot, and returns the backup's revision.
-func (m *migration) convert(path string, from io.ReaderAt, size int64) (int64, error) {
+// convert writes a Latchkey backup as an etcd snapshot.
+func (m *migration) convert(path string, from io.ReaderAt, size int64) error {
 	m.attached = make(map[int64]bool)
-	summary, err := backup.Read(io.NewSectionReader(from, 0, size), size, backup.Contents{Key: func(kv *mvccpb.KeyValue) error {
+	_, err := backup.Read(io.NewSectionReader(from, 0, size), size, backup.Contents{Key: func(kv *mvccpb.KeyValue) error {
 		if kv.Lease == 0 {
 			return nil
 		}
@@ -164,7 +175,7 @@ func (m *migration) convert(path string, from io.ReaderAt, size int64) (int64, e
 		return nil
 	}})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return summary.Revision, etcdsnapshot.Export(path, io.NewSectionReader(from, 0, size), size)
+	return etcdsnapshot.Export(path, io.NewSectionReader(from, 0, size), size)
 }

@@ -85,7 +85,7 @@ func TestChecksDoNotScanTheKeys(t *testing.T) {
 		}
 		return Closed
 	}
-	if f.must(nil, f.run(t.Context(), func() {})); scans.Load() > 1 {
+	if f.must(nil, f.run(t.Context(), func() {})); scans.Load() > 2 {
 		t.Errorf("%d scans of an unchanged cluster", scans.Load())
 	}
 }

@@ -27,7 +27,7 @@ type authState struct {
 // allKeys is both the key and the range end of the whole key space.
 var allKeys = []byte{0}
 
-// read returns the linearizable state, which the member at conn then holds. Its cost does not grow with the data.
+// read returns the linearizable state. Its cost does not grow with the data.
 func (m *migration) read(ctx context.Context, conn *grpc.ClientConn) (state, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -277,5 +278,23 @@ func TestMigrationWaitsForADelayedWrite(t *testing.T) {
 			m.acknowledged.Store("a", true)
 		}))
 		m.check()
+	})
+}
+
+// A node without a leader for one shard serves a stale backup, under the revision of its newest shard.
+func TestMigrationRejectsAStaleReplica(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		m := newMigration(c)
+		defer m.kill()
+		c.node(1).put(c.tb, "b/x", "old")
+		c.lead(shardB, 2)
+		heal := c.drop(shardB, func(l link, _ *raftpb.Message) bool { return l.from == 1 || l.to == 1 })
+		c.node(2).put(c.tb, "b/x", "new")
+		c.node(2).put(c.tb, "a/x", "later")
+		c.eventually("node 1 knows no leader", func() bool { return c.node(1).replica(shardB).Leader().ReplicaID == 0 })
+		err := m.run(func() {})
+		if heal(); err == nil {
+			m.check()
+		}
 	})
 }
