@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -102,7 +103,7 @@ func moveLive(t *testing.T, page *harness.Page, hosts string) {
 	page.AddEtcd()
 	page.Run("token")
 	page.Run("jwt-key")
-	m.start("start-back", "jwt,priv-key=jwt.key,sign-method=HS256", "simple",
+	m.start("start-back", "jwt,priv-key=jwt.key,sign-method=HS256", "simple", "existing", "new",
 		"$name.back", "$name.old --bcrypt-cost 4 --initial-advertise-peer-urls http://$host:2380 "+
 			"--initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380")
 	ctx, cancel := context.WithTimeout(t.Context(), 4*harness.LongWait)
@@ -139,6 +140,10 @@ func moveLive(t *testing.T, page *harness.Page, hosts string) {
 		contenders.Go(func() { m.contend(ctx, s) })
 	}
 
+	page.Run("validate")
+	if out := page.Run("rehearse"); !strings.Contains(out, "leases: 3") {
+		t.Errorf("the rehearsal printed: %s", out)
+	}
 	cancelled := m.freeze("freeze", "etcd.db")
 	if page.Run("cancel"); cancelled.Wait() == nil {
 		t.Fatal("the command succeeded after the migration was cancelled")
