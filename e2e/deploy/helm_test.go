@@ -143,6 +143,7 @@ func TestHelmRejectsBadValues(t *testing.T) {
 		"image=x,serviceAccount.name=a,serviceAccount.annotations.b=c":         "existing account",
 		"image=x,backup.autoRestore=true":                                      "requires backup.url",
 		"image=x,backup.autoRestore=true,backup.claim=c,clusterState=existing": "cannot be combined",
+		"image=x,restoreFrom=/var/b,restoreUploadImage=y":                      "a file in /tmp",
 		"image=x,restoreFrom=b,extraArgs={--initial-cluster-token=a}":          "set tokenSecret",
 	} {
 		out, err := exec.CommandContext(t.Context(), "helm", "template", "../../"+chart, "--set="+values).CombinedOutput()

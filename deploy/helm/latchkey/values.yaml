@@ -48,6 +48,9 @@ autoRepair: true
 allowEmptyCluster: false
 # The backup that templates/restore.yaml restores. Set it only as docs/disasters.md shows, never in a release.
 restoreFrom: ""
+# An image with a shell. If set, each restore Job waits in its container "upload" until you have copied the backup to
+# restoreFrom, a path in /tmp (docs/migration-kubernetes.md).
+restoreUploadImage: ""
 # The volume claims from which templates/recover.yaml builds a backup, and further flags of `latchkey recover`.
 # Set them only as docs/disasters.md shows, never in a release.
 recoverFrom: []

@@ -6,6 +6,9 @@
 {{- if list .Values.extraArgs .Values.extraEnv | toJson | regexMatch "-initial-cluster-token|LATCHKEY_INITIAL_CLUSTER_TOKEN" }}
 {{- fail "a restore would ignore the token in extraArgs or extraEnv; move it into a Secret, and set tokenSecret" }}
 {{- end }}
+{{- if and .Values.restoreUploadImage (ne (dir .Values.restoreFrom) "/tmp") }}
+{{- fail "with restoreUploadImage, restoreFrom must name a file in /tmp" }}
+{{- end }}
 {{- include "latchkey.account" . }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: restore" (include "latchkey.helperLabels" .) }}
 {{- range until (int .Values.replicas) }}
@@ -37,6 +40,18 @@ spec:
       serviceAccountName: {{ . }}
       {{- end }}
       restartPolicy: Never
+      {{- with $.Values.restoreUploadImage }}
+      initContainers:
+        - name: upload
+          {{- include "latchkey.container" (dict "Values" (dict "image" .)) | nindent 10 }}
+          resources: {{ include "latchkey.helperResources" $ }}
+          workingDir: /tmp
+          command: [sh]
+          # The last second lets kubectl exec finish before its container ends.
+          args: [-c, 'trap "exit 1" TERM; until [ -e "$0" ]; do sleep 1; done; sleep 1', {{ quote $.Values.restoreFrom }}]
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+      {{- end }}
       containers:
         - name: restore
           {{- include "latchkey.container" $ | nindent 10 }}
