@@ -6,6 +6,8 @@ import (
 	"context"
 	"net/http"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,6 +27,8 @@ type kubelet struct {
 	// broken names a pod whose container cannot run.
 	broken string
 	pods   map[string]*runningPod // by UID
+	// workDirs has a link JOB.CONTAINER to the working directory of each started init container.
+	workDirs string
 	// fewestReady is the lowest number of ready servers that the deletion of a ready server has left.
 	fewestReady int
 }
@@ -33,6 +37,8 @@ type runningPod struct {
 	pod
 
 	process *process
+	// inits has the init containers that have started.
+	inits []*process
 	// abandoned says that no kubelet acts on the pod any more.
 	abandoned bool
 	// status is the current status, and reported the one that the API server has.
@@ -44,7 +50,9 @@ type runningPod struct {
 type podStatus struct {
 	phase                   string
 	running, started, ready bool
-	readyChanged            time.Time
+	// waiting is the reason why the container cannot start.
+	waiting      string
+	readyChanged time.Time
 }
 
 func newKubelet(t *testing.T) *kubelet {
@@ -53,7 +61,7 @@ func newKubelet(t *testing.T) *kubelet {
 	must(t, err)
 	k := &kubelet{
 		podRunner: newPodRunner(t), plane: newControlPlane(t), images: map[string]string{"current": bin, "next": bin},
-		pods: make(map[string]*runningPod), fewestReady: maxPods,
+		pods: make(map[string]*runningPod), fewestReady: maxPods, workDirs: t.TempDir(),
 	}
 	k.apiAddr, k.apiCA = k.plane.addr, k.plane.ca
 	k.lookup = func(kind, name string) (o object) {
@@ -106,8 +114,13 @@ func (k *kubelet) terminate(p *runningPod) {
 	if p.isServer() && p.status.ready {
 		k.fewestReady = min(k.fewestReady, len(k.readyServers()))
 	}
-	if p.process != nil {
-		p.process.stop(syscall.SIGTERM)
+	for _, container := range append(p.inits, p.process) {
+		if container != nil {
+			// A real kubelet also grants at least two seconds.
+			kill := time.AfterFunc(time.Duration(max(p.Metadata.DeletionGracePeriodSeconds, 2))*time.Second, func() { container.stop(os.Kill) })
+			container.stop(syscall.SIGTERM)
+			kill.Stop()
+		}
 	}
 	k.t.Logf("%s: %s is deleted, and %d servers are ready", time.Now().Format(time.TimeOnly), p.Metadata.Name, len(k.readyServers()))
 	// The next sync repeats a request that fails.
@@ -148,16 +161,53 @@ func (k *kubelet) supervise(p *runningPod) {
 	}
 }
 
+// launch starts a pod's container after its init containers have finished and its Secrets exist.
 func (k *kubelet) launch(p *runningPod) {
-	for _, spec := range p.Spec.InitContainers {
-		if out, err := k.container(k.t.Context(), p.pod, spec).CombinedOutput(); err != nil {
-			k.t.Fatalf("init container of %s: %v: %s", p.Metadata.Name, err, out)
+	if !k.initialize(p) {
+		return
+	}
+	spec := p.Spec.Containers[0]
+	for _, e := range spec.Env {
+		if name := e.ValueFrom.SecretKeyRef.Name; name != "" && k.plane.call(http.MethodGet, namespacePath+"secrets/"+name, nil, nil) != nil {
+			p.status.waiting = "CreateContainerConfigError"
+			return
 		}
 	}
-	cmd := k.container(k.t.Context(), p.pod, p.Spec.Containers[0])
-	cmd.Path = k.images[p.Spec.Containers[0].Image]
+	p.process, p.launched = k.start(p, spec), time.Now()
+	p.status.phase, p.status.waiting = "Running", ""
+}
+
+// initialize starts the next init container, and reports whether all have finished.
+func (k *kubelet) initialize(p *runningPod) bool {
+	for i, spec := range p.Spec.InitContainers {
+		if i == len(p.inits) {
+			p.inits = append(p.inits, k.start(p, spec))
+			if job := p.Metadata.Labels["job-name"]; job != "" {
+				link := filepath.Join(k.workDirs, job+"."+spec.Name)
+				must(k.t, os.RemoveAll(link))
+				must(k.t, os.Symlink(p.inits[i].cmd.Dir, link))
+			}
+		}
+		if !p.inits[i].exited() {
+			return false
+		}
+		if !p.inits[i].cmd.ProcessState.Success() {
+			k.t.Fatalf("init container of %s: %s", p.Metadata.Name, &p.inits[i].out)
+		}
+	}
+	return true
+}
+
+// start runs a container's image, or the host's program if the container has a command.
+func (k *kubelet) start(p *runningPod, spec containerSpec) *process {
+	cmd := k.container(k.t.Context(), p.pod, spec)
+	if cmd.Path = k.images[spec.Image]; len(spec.Command) > 0 {
+		path, err := exec.LookPath(spec.Command[0])
+		must(k.t, err)
+		cmd.Path = path
+	}
 	cmd.Args[0] = cmd.Path
-	p.process, p.launched, p.status.phase = background(k.t, cmd), time.Now(), "Running"
+	return background(k.t, cmd)
 }
 
 func (k *kubelet) report(p *runningPod) {
@@ -165,9 +215,9 @@ func (k *kubelet) report(p *runningPod) {
 	if s == p.reported {
 		return
 	}
-	state, ready := "waiting", "False"
+	state, ready := fields{"waiting": fields{"reason": s.waiting}}, "False"
 	if s.running {
-		state = "running"
+		state = fields{"running": fields{}}
 	}
 	if s.ready {
 		ready = "True"
@@ -175,7 +225,7 @@ func (k *kubelet) report(p *runningPod) {
 	err := k.plane.call(http.MethodPatch, namespacePath+"pods/"+p.Metadata.Name+"/status", fields{"metadata": fields{"uid": p.Metadata.UID}, "status": fields{
 		"phase":             s.phase,
 		"conditions":        []fields{{"type": "Ready", "status": ready, "lastTransitionTime": s.readyChanged}},
-		"containerStatuses": []fields{{"name": p.Spec.Containers[0].Name, "ready": s.ready, "started": s.started, "state": fields{state: fields{}}}},
+		"containerStatuses": []fields{{"name": p.Spec.Containers[0].Name, "ready": s.ready, "started": s.started, "state": state}},
 	}}, nil)
 	if err != nil {
 		k.t.Log(err) // the pod may be gone

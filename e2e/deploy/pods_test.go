@@ -36,9 +36,10 @@ type object struct {
 }
 
 type metadata struct {
-	Name, UID           string
-	DeletionTimestamp   string `json:",omitempty"`
-	Labels, Annotations map[string]string
+	Name, UID                  string
+	DeletionTimestamp          string `json:",omitempty"`
+	DeletionGracePeriodSeconds int    `json:",omitempty"`
+	Labels, Annotations        map[string]string
 }
 
 type pod struct {
@@ -51,10 +52,10 @@ type pod struct {
 }
 
 type containerSpec struct {
-	Name, Image string
-	Args        []string
-	EnvFrom     []struct{ ConfigMapRef, SecretRef struct{ Name string } }
-	Env         []struct {
+	Name, Image, WorkingDir string
+	Command, Args           []string
+	EnvFrom                 []struct{ ConfigMapRef, SecretRef struct{ Name string } }
+	Env                     []struct {
 		Name, Value string
 		ValueFrom   struct {
 			SecretKeyRef struct{ Name, Key string }
@@ -191,6 +192,9 @@ func (r *podRunner) container(ctx context.Context, p pod, spec containerSpec) *e
 		}
 	}
 	cmd := r.command(ctx, c)
+	if spec.WorkingDir != "" {
+		cmd.Dir = strings.NewReplacer(c.mounts...).Replace(spec.WorkingDir)
+	}
 	cmd.Env = append(cmd.Env, "TMPDIR="+tmp)
 	return cmd
 }
