@@ -70,7 +70,8 @@ const Lost = "or replace the node: remove the member, add it again, and start it
 
 // etcdParts are what etcd keeps below a data directory: its state, and its log unless
 // that is kept elsewhere.
-var etcdParts = []string{"member/snap", "member/wal"}
+// The last one is found if the path names the member directory itself.
+var etcdParts = []string{"member/snap", "member/wal", "snap/db"}
 
 var (
 	// ErrInUse is returned when another process uses the directory.

@@ -110,6 +110,7 @@ func TestEtcdsData(t *testing.T) {
 		{"data/member/snap/db", "data", ""},
 		{"data/member/wal/0.wal", "data", "elsewhere"},
 		{"n1.etcd/member/snap/db", "n1.latchkey", "n1.etcd"},
+		{"n1.etcd/member/snap/db", "n1.etcd/member", ""},
 	} {
 		fs := vfs.NewMem()
 		if err := errors.Join(fs.MkdirAll(fs.PathDir(tc.part), 0o700), write(fs, tc.part, "etcd")); err != nil {
