@@ -69,9 +69,18 @@ func (m *migration) pendingRefusals(ctx context.Context) string {
 }
 
 // pendingConfirmation describes what is missing until StoppedFile exists and no member responds. It then returns "".
+// A file that existed while a member responded confirms nothing until it is touched again.
 func (m *migration) pendingConfirmation(ctx context.Context) string {
-	if _, err := os.Lstat(m.StoppedFile); err != nil {
+	file, err := os.Lstat(m.StoppedFile)
+	if err != nil {
 		return "waiting for the file " + m.StoppedFile + "; create it after all old members have stopped"
+	}
+	if file.ModTime().Equal(m.refuted) {
+		pending := m.pendingRefusals(ctx)
+		if pending != "" {
+			pending += "; " + m.StoppedFile + " was created too early, so touch it again after they have stopped"
+		}
+		return pending
 	}
 	var running []string
 	for i, responds := range askAll(m.members, func(at member) bool { return at.responds(ctx, confirmTimeout) }) {
@@ -82,6 +91,7 @@ func (m *migration) pendingConfirmation(ctx context.Context) string {
 	if len(running) == 0 {
 		return ""
 	}
+	m.refuted = file.ModTime()
 	return "waiting for the old members to stop: " + m.StoppedFile + " exists, but these still respond: " + strings.Join(running, ", ")
 }
 

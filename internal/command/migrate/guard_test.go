@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/latchkeytest"
@@ -69,6 +70,25 @@ func TestStoppedFileReplacesTheProbes(t *testing.T) {
 	}
 	if f.must(nil, f.run(t.Context(), func() {})); !stopped.Load() {
 		t.Error("the command succeeded while the member was running")
+	}
+}
+
+func TestEarlyStoppedFileMustBeTouchedAgain(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, latchkeytest.Start(t))
+	f.m.Probe, f.m.StoppedFile = func(context.Context, string) Port { return Unreachable }, filepath.Join(t.TempDir(), "stopped")
+	touched := false
+	f.m.Progress = func(step string) {
+		switch {
+		case strings.Contains(step, "still respond"):
+			f.Stop()
+		case strings.Contains(step, "too early"):
+			touched = true
+			f.must(nil, os.Chtimes(f.m.StoppedFile, time.Time{}, time.Now().Add(time.Hour)))
+		}
+	}
+	if f.must(nil, f.run(t.Context(), func() { f.must(nil, os.WriteFile(f.m.StoppedFile, nil, 0o600)) })); !touched {
+		t.Error("the command trusted a file that a member had refuted")
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 )
@@ -17,7 +18,10 @@ func lockPath(path string) (unlock func(), err error) {
 		return nil, busy
 	}
 	if err != nil {
-		return nil, fmt.Errorf("lock the snapshot: %w; choose another directory", err)
+		if _, missing := os.Stat(filepath.Dir(path)); missing != nil {
+			err = missing
+		}
+		return nil, fmt.Errorf("create the snapshot: %w; choose another directory", err)
 	}
 	// The previous owner may have deleted the file between the open and the lock.
 	locked, _ := f.Stat() // SameFile is false after an error

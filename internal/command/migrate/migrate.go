@@ -55,6 +55,8 @@ type migration struct {
 	trial *contents
 	// verified is when the last successful verify began.
 	verified time.Time
+	// refuted is the modification time that StoppedFile had while a member still responded.
+	refuted time.Time
 	// warned is set after the warning that auth changes go unnoticed.
 	warned bool
 	// attached has the leases of the snapshot's keys, if the old cluster can expire them.
@@ -146,7 +148,11 @@ func (m *migration) run(ctx context.Context, wasFrozen bool) error {
 	if err != nil {
 		return errors.Join(err, m.withdraw())
 	}
-	m.Say("all old members have stopped; start the new cluster")
+	evidence := "all old members refuse connections"
+	if m.StoppedFile != "" {
+		evidence = m.StoppedFile + " exists, and no old member responds"
+	}
+	m.Say(evidence + "; start the new cluster")
 	return nil
 }
 
