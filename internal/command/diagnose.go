@@ -37,6 +37,9 @@ func diagnose(ctx context.Context, failure error) []string {
 	if c.lacksPassword() && strings.Contains(failure.Error(), rpctypes.ErrUserEmpty.Error()) {
 		return []string{"--user has no password, and only a terminal is prompted for one; pass --password or set ETCDCTL_PASSWORD"}
 	}
+	if c.user == "" && strings.Contains(failure.Error(), rpctypes.ErrUserEmpty.Error()) {
+		return []string{"the cluster requires a login; pass --user or set ETCDCTL_USER"}
+	}
 	silent := errors.Is(failure, errNoAnswer)
 	if !silent && !errors.Is(failure, errNotInTime) {
 		return nil

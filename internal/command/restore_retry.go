@@ -34,7 +34,7 @@ func (f *restoreFlags) readVariables(environ []string) error {
 // attempt calls restore, which fills dir from the backup at source. With --retry, it first discards an earlier attempt.
 func (f *restoreFlags) attempt(source, dir string, restore func() error) error {
 	if !f.retry {
-		return restore()
+		return explainOccupied(restore(), "--"+retryFlag+" replaces an earlier restore on which no node has started")
 	}
 	from, errFrom := os.Stat(source)
 	earlier, errEarlier := os.Stat(datadir.BackupIn(vfs.Default, dir))
@@ -45,5 +45,13 @@ func (f *restoreFlags) attempt(source, dir string, restore func() error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(restore(), lock.Close())
+	return errors.Join(explainOccupied(restore(), "--"+retryFlag+" keeps it, because a node has started there or it holds other files"), lock.Close())
+}
+
+// explainOccupied adds a hint to the error for a data directory that is not empty.
+func explainOccupied(err error, hint string) error {
+	if errors.Is(err, datadir.ErrNotEmpty) {
+		return fmt.Errorf("%w (%s)", err, hint)
+	}
+	return err
 }

@@ -80,7 +80,7 @@ func (v *validation) checkBackups() {
 	v.add(SeverityError, v.node.backups.open(v.config.Backup))
 	if to := v.config.Backup.To; to != nil && to.Bucket == "" {
 		if err := checkCreatable(to.Path); err != nil {
-			v.warn("backups to --backup-url would fail: %w", err)
+			v.warn("backups to --backup-url would fail, and a new cluster may wait for that destination instead of serving: %w", err)
 		}
 	}
 }
