@@ -96,7 +96,7 @@ func logUsageError(err error, stdout, stderr io.Writer) {
 		return
 	}
 	if _, outputs, failed := usage.Partial.OpenLog(stdout, stderr); failed == nil {
-		defer outputs.Close()
+		defer func() { _ = outputs.Close() }() // there is nowhere else to report to
 		outputs.LogFatal(err)
 	}
 }
@@ -121,7 +121,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	if err != nil {
 		return fail(stderr, err)
 	}
-	defer outputs.Close()
+	defer func() { _ = outputs.Close() }() // there is nowhere else to report to
 	fatal := func(err error) int {
 		outputs.LogFatal(err)
 		return fail(stderr, err)

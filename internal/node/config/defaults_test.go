@@ -27,7 +27,7 @@ func TestDisplayedDefaults(t *testing.T) {
 			arg := d[1] + "=" + d[2]
 			if got, err := Parse([]string{advertise, arg}, nil); err != nil {
 				t.Errorf("%s shows the default %s: %v", source, arg, err)
-			} else if !reflect.DeepEqual(got, want) {
+			} else if !reflect.DeepEqual(got, want) { //nolint:govet // a configuration that parses holds no errors
 				t.Errorf("%s shows the default %s, which differs from omitting the flag", source, arg)
 			}
 		}

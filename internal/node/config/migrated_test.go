@@ -33,8 +33,10 @@ func TestSettingsOfCommonInstallations(t *testing.T) {
 			--listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 --listen-metrics-urls=http://127.0.0.1:2381
 			--listen-peer-urls=https://10.0.0.1:2380 --name=cp --peer-cert-file=peer.crt --peer-client-cert-auth=true
 			--peer-key-file=peer.key --peer-trusted-ca-file=ca.crt --snapshot-count=10000 --trusted-ca-file=ca.crt`},
-		"Debian": {variables: `ETCD_NAME=host ETCD_DATA_DIR=/var/lib/etcd/default DAEMON_ARGS= ETCD_DEBUG=false ETCD_UNSUPPORTED_ARCH=arm`,
-			warnings: "ETCD_DEBUG ETCD_UNSUPPORTED_ARCH"},
+		"Debian": {
+			variables: `ETCD_NAME=host ETCD_DATA_DIR=/var/lib/etcd/default DAEMON_ARGS= ETCD_DEBUG=false ETCD_UNSUPPORTED_ARCH=arm`,
+			warnings:  "ETCD_DEBUG ETCD_UNSUPPORTED_ARCH",
+		},
 		"Bitnami": {variables: `ETCD_NAME=etcd-0 ETCD_DATA_DIR=/bitnami/etcd/data ETCD_LOG_LEVEL=info ETCD_ON_K8S=yes ETCD_START_FROM_SNAPSHOT=no
 			ETCD_DISASTER_RECOVERY=no ETCD_ROOT_PASSWORD=secret ETCD_AUTH_TOKEN=jwt,priv-key=jwt.pem,sign-method=RS256,ttl=10m
 			ETCD_ADVERTISE_CLIENT_URLS=http://etcd-0.etcd-headless:2379,http://etcd:2379 ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379
