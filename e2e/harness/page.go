@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,8 @@ type Page struct {
 	// Dir is the folder, Bin has the programs, and Env is added to the environment.
 	Dir, Bin string
 	Env      []string
+	// Timeout bounds the commands of Run and Try. If it is 0, they have two minutes.
+	Timeout time.Duration
 
 	tb       testing.TB
 	blocks   map[string]string
@@ -111,7 +114,7 @@ func (p *Page) Run(block string, replace ...string) string {
 // Try is Run that returns a failure, which includes the output.
 func (p *Page) Try(block string, replace ...string) (string, error) {
 	p.tb.Helper()
-	ctx, cancel := context.WithTimeout(p.tb.Context(), 2*LongWait)
+	ctx, cancel := context.WithTimeout(p.tb.Context(), cmp.Or(p.Timeout, 2*LongWait))
 	defer cancel()
 	cmd, out := p.command(ctx, block, replace)
 	if err := cmd.Run(); err != nil {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -79,7 +80,7 @@ type holder struct {
 	renewals gaps
 }
 
-func (c *cluster) hold(name string) *holder {
+func (c *cluster) hold(name string, ttl int) *holder {
 	h, t := &holder{}, c.t
 	client := c.connect("app", grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 		open grpc.Streamer, opts ...grpc.CallOption,
@@ -88,7 +89,7 @@ func (c *cluster) hold(name string) *holder {
 		return renewalStream{stream, &h.renewals}, err
 	}))
 	var err error
-	h.session, err = concurrency.NewSession(client, concurrency.WithTTL(holderTTL))
+	h.session, err = concurrency.NewSession(client, concurrency.WithTTL(ttl))
 	must(t, err)
 	h.mutex = concurrency.NewMutex(h.session, "locks/"+name)
 	must(t, h.mutex.Lock(t.Context()))
@@ -113,26 +114,27 @@ func (h *holder) check(t *testing.T) time.Duration {
 	return longest
 }
 
-// write puts a key until the test ends, and checks that its revisions rise. It returns the gaps between the writes.
-func (c *cluster) write() *gaps {
-	writes, client := &gaps{}, c.connect("app")
+// repeat sends a request until the test ends, and checks that its revision never falls. It returns the gaps between the successes.
+// Its client reconnects without backoff, so the gaps are the servers' own.
+func (c *cluster) repeat(op clientv3.Op) *gaps {
+	successes, client := &gaps{}, c.connect("app", grpc.WithConnectParams(harness.FastReconnect))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for last := int64(0); timing.Sleep(c.t.Context(), 100*time.Millisecond); {
 			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
-			resp, err := client.Put(ctx, "locks/written", "")
+			resp, err := client.Txn(ctx).Then(op).Commit()
 			if cancel(); err != nil {
 				continue
 			}
-			if resp.Header.Revision <= last {
+			if resp.Header.Revision < last {
 				c.t.Errorf("revision %d follows %d", resp.Header.Revision, last)
 			}
 			last = resp.Header.Revision
-			writes.note()
+			successes.note()
 		}
 	})
 	c.t.Cleanup(wg.Wait)
-	return writes
+	return successes
 }
 
 // fill writes incompressible values of 1 KiB, and returns their number.

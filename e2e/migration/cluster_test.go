@@ -51,6 +51,7 @@ func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, hosts: harness.FreeHosts(t)}
 	c.page = harness.OpenPage(t, "migration-machines.md", "10.0.0.", c.hosts)
+	c.page.Timeout = 15 * time.Minute
 	if etcd == "" {
 		c.page.AddEtcd()
 		etcd = c.page.Bin

@@ -39,7 +39,7 @@ func newCgroup(t *testing.T) *os.File {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	must(t, err)
 	_, path, _ := strings.Cut(string(own), "0::")
-	dir, err := os.MkdirTemp(filepath.Join(strings.TrimSpace(string(mounts)), strings.TrimSpace(path)), "latchkey-machine-")
+	dir, err := os.MkdirTemp(filepath.Join(strings.TrimSpace(string(mounts)), strings.TrimSpace(path)), "latchkey-machine-") //nolint:usetesting // it is a cgroup
 	must(t, err)
 	f, err := os.Open(dir)
 	must(t, err)

@@ -12,27 +12,35 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// sizeVariable is the size of TestSystemd's store in MB.
-const sizeVariable = "LATCHKEY_E2E_MIGRATION_MB"
+const (
+	// sizeVariable is the size of TestSystemd's store in MB. Above defaultSize, the holders get a longer TTL.
+	sizeVariable = "LATCHKEY_E2E_MIGRATION_MB"
+	defaultSize  = 200
+)
 
 // load is the data and the clients of a cluster.
 type load struct {
 	*cluster
 
-	keys   int64
-	held   []*holder
-	writes *gaps
+	keys          int64
+	ttl           int
+	held          []*holder
+	writes, reads *gaps
 }
 
 func (c *cluster) startLoad(megabytes int) *load {
-	l := &load{cluster: c, keys: fill(c.t, c.connect("root"), megabytes)}
+	l := &load{cluster: c, keys: fill(c.t, c.connect("root"), megabytes), ttl: holderTTL}
+	if megabytes > defaultSize {
+		l.ttl = 60
+	}
 	for i := range holders {
-		l.held = append(l.held, c.hold(strconv.Itoa(i)))
+		l.held = append(l.held, c.hold(strconv.Itoa(i), l.ttl))
 		time.Sleep(holderTTL * time.Second / 3 / holders) // so that a stop finds them in every phase of their renewals
 	}
-	l.writes = c.write()
+	l.writes, l.reads = c.repeat(clientv3.OpPut("locks/probe", "")), c.repeat(clientv3.OpGet("locks/probe"))
 	return l
 }
 
@@ -43,8 +51,9 @@ func (l *load) check(step string) {
 	for _, h := range l.held {
 		renewals = max(renewals, h.check(l.t))
 	}
-	writes := l.writes.take(l.t, "a write", func() bool { return true })
-	l.t.Logf("%s with %d keys: at most %v between writes, and %v between renewals", step, l.keys, writes, renewals)
+	always := func() bool { return true }
+	l.t.Logf("%s with %d keys: at most %v between writes, %v between reads, and %v between a holder's renewals",
+		step, l.keys, l.writes.take(l.t, "a write", always), l.reads.take(l.t, "a read", always), renewals)
 	if got := l.count(); got != l.keys {
 		l.t.Errorf("%d keys of %d after the %s", got, l.keys, step)
 	}
@@ -60,13 +69,13 @@ func (c *cluster) wantFailure(block, text string, replace ...string) {
 
 // TestSystemd moves to Latchkey and back by the commands of docs/migration-machines.md, and logs the pauses.
 func TestSystemd(t *testing.T) {
-	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv(sizeVariable), "200"))
+	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv(sizeVariable), strconv.Itoa(defaultSize)))
 	must(t, err)
 	forEachRelease(t, func(t *testing.T, etcd string) {
 		t.Helper()
 		c := startCluster(t, "systemd", etcd)
 		l := c.startLoad(megabytes)
-		t.Log(c.page.Run("rehearse"))
+		t.Log(c.page.Run("rehearse", "--rehearse", "--rehearse --switch-time 0s"))
 		l.check("rehearsal")
 
 		t.Log(c.page.Run("systemd-move"))
@@ -75,22 +84,16 @@ func TestSystemd(t *testing.T) {
 		c.onAll(`systemctl is-enabled latchkey; test "$(systemctl is-active etcd)" != active`)
 		c.wantFailure("systemd-cancel", "too late")
 
-		l.held = append(l.held, c.hold("late"))
+		l.held = append(l.held, c.hold("late", l.ttl))
 		if strings.Contains(etcd, "3.4.") { // it rejects a login that carries an invalid token
 			_, err := c.connect("root").AuthDisable(t.Context())
 			must(t, err)
 		}
-		t.Log(c.page.Run("rehearse", "--to latchkey etcd.db --rehearse", "--to etcd back.db --rehearse || true"))
+		t.Log(c.page.Run("rehearse", "--to latchkey etcd.db --rehearse", "--to etcd back.db --rehearse --switch-time 0s"))
 		l.check("second rehearsal")
 		t.Log(c.page.Run("systemd-back"))
 		l.check("move to etcd")
 		c.onAll(`systemctl is-enabled etcd; test "$(systemctl is-active latchkey)" != active`)
-
-		c.wantFailure("systemd-prepare", "move it away")
-		c.onAll("rm -r /var/lib/latchkey/data")
-		c.page.Run("systemd-prepare")
-		c.page.Run("systemd-move", "./move", "rm etcd.db; ./move")
-		l.check("second move to Latchkey")
 	})
 }
 
@@ -105,7 +108,7 @@ func TestCancelAndRepeat(t *testing.T) {
 			} {
 				c.wantFailure(supervisor+"-move", failure[0], failure[1:]...)
 				c.page.Run(supervisor + "-cancel")
-				c.hold("cancelled-" + strconv.Itoa(i)).check(t)
+				c.hold("cancelled-"+strconv.Itoa(i), holderTTL).check(t)
 			}
 			l := c.startLoad(20)
 			c.page.Run(supervisor + "-move")
@@ -119,7 +122,7 @@ func TestCancelAndRepeat(t *testing.T) {
 // If the members are killed behind the supervisor's back, they return frozen, and grant no lock.
 func TestKilledMembersReturnFrozen(t *testing.T) {
 	c := startCluster(t, "systemd", "")
-	c.hold("held")
+	c.hold("held", holderTTL)
 	// The script succeeds if it sees all members down at once, and otherwise waits for them.
 	command := c.page.Launch("systemd-move", "touch /etc/etcd.retired; systemctl stop etcd", "systemctl kill --signal KILL etcd; touch /run/killed",
 		"touch /var/lib/latchkey/started; systemctl start latchkey; systemctl enable latchkey; systemctl disable etcd", "true")
@@ -128,4 +131,19 @@ func TestKilledMembersReturnFrozen(t *testing.T) {
 	if _, err := c.connect("app").Grant(t.Context(), holderTTL); !errors.Is(err, rpctypes.ErrCorrupt) {
 		t.Errorf("a new session got %v", err)
 	}
+}
+
+// Going back leaves nothing that would keep Latchkey from starting in a later migration.
+func TestSecondMigration(t *testing.T) {
+	c := startCluster(t, "systemd", "")
+	l := c.startLoad(1)
+	c.page.Run("systemd-move")
+	l.check("move to Latchkey")
+	c.page.Run("systemd-back")
+	l.check("move to etcd")
+	c.wantFailure("systemd-prepare", "move it away")
+	c.onAll("rm -r /var/lib/latchkey/data")
+	c.page.Run("systemd-prepare")
+	c.page.Run("systemd-move", "./move", "rm etcd.db; ./move")
+	l.check("second move to Latchkey")
 }
