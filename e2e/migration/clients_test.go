@@ -41,10 +41,9 @@ func (g *gaps) note() {
 	g.last = time.Now()
 }
 
-// take waits for an event, and returns the longest gap since the previous call.
-func (g *gaps) take(t *testing.T, what string, alive func() bool) (longest time.Duration) {
+// take waits for an event after from, and returns the longest gap since the previous call.
+func (g *gaps) take(t *testing.T, what string, from time.Time, alive func() bool) (longest time.Duration) {
 	t.Helper()
-	from := time.Now()
 	await(t, what, func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -97,11 +96,11 @@ func (c *cluster) hold(name string, ttl int) *holder {
 	return h
 }
 
-// check fails the test unless the holder still renews and owns its lock. It returns the longest time between two renewals.
-func (h *holder) check(t *testing.T) time.Duration {
+// check fails the test unless the holder renews after from and still owns its lock. It returns the longest time between two renewals.
+func (h *holder) check(t *testing.T, from time.Time) time.Duration {
 	t.Helper()
 	alive := func() bool { return h.session.Ctx().Err() == nil }
-	longest := h.renewals.take(t, "a renewal", alive)
+	longest := h.renewals.take(t, "a renewal", from, alive)
 	if !alive() {
 		t.Fatalf("the session of %s has ended", h.mutex.Key())
 	}

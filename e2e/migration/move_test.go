@@ -47,13 +47,13 @@ func (c *cluster) startLoad(megabytes int) *load {
 // check fails the test if a key or a lock was lost, and logs the pauses since the previous check.
 func (l *load) check(step string) {
 	l.t.Helper()
-	var renewals time.Duration
+	from, renewals := time.Now(), time.Duration(0)
 	for _, h := range l.held {
-		renewals = max(renewals, h.check(l.t))
+		renewals = max(renewals, h.check(l.t, from))
 	}
 	always := func() bool { return true }
 	l.t.Logf("%s with %d keys: at most %v between writes, %v between reads, and %v between a holder's renewals",
-		step, l.keys, l.writes.take(l.t, "a write", always), l.reads.take(l.t, "a read", always), renewals)
+		step, l.keys, l.writes.take(l.t, "a write", from, always), l.reads.take(l.t, "a read", from, always), renewals)
 	if got := l.count(); got != l.keys {
 		l.t.Errorf("%d keys of %d after the %s", got, l.keys, step)
 	}
@@ -112,7 +112,7 @@ func TestCancelAndRepeat(t *testing.T) {
 			} {
 				c.wantFailure(supervisor+"-move", failure[0], failure[1:]...)
 				c.page.Run(supervisor + "-cancel")
-				c.hold("cancelled-"+strconv.Itoa(i), holderTTL).check(t)
+				c.hold("cancelled-"+strconv.Itoa(i), holderTTL).check(t, time.Now())
 			}
 			l := c.startLoad(20)
 			c.page.Run(supervisor + "-move")
