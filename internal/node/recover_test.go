@@ -596,7 +596,7 @@ func TestRecoverRefuses(t *testing.T) {
 	rewrite("cut first start", datadir.ErrNothing, "interrupted", `"whole": true`, `"whole": false`)
 	rewrite("other parts", datadir.ErrTorn, "belongs to another", `"instance": "`, `"instance": "0`)
 	state := vfs.NewMem()
-	check(t, Restore(parsed(t), state, copyOf([]byte("a backup")), datadir.Restore{}))
+	check(t, Restore(parsed(t), state, copyOf(backupWith(t, 1, "value")), datadir.Restore{}))
 	refused("not loaded", datadir.ErrNothing, "backup", recovery.Directory{Path: "/latchkey", Work: "/work", FS: state, RaftFS: raftvfs.NewMem()})
 }
 
