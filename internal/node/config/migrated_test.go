@@ -37,14 +37,17 @@ func TestSettingsOfCommonInstallations(t *testing.T) {
 			variables: `ETCD_NAME=host ETCD_DATA_DIR=/var/lib/etcd/default DAEMON_ARGS= ETCD_DEBUG=false ETCD_UNSUPPORTED_ARCH=arm`,
 			warnings:  "ETCD_DEBUG ETCD_UNSUPPORTED_ARCH",
 		},
-		"Bitnami": {variables: `ETCD_NAME=etcd-0 ETCD_DATA_DIR=/bitnami/etcd/data ETCD_LOG_LEVEL=info ETCD_ON_K8S=yes ETCD_START_FROM_SNAPSHOT=no
+		"Bitnami": {
+			variables: `ETCD_NAME=etcd-0 ETCD_DATA_DIR=/bitnami/etcd/data ETCD_LOG_LEVEL=info ETCD_ON_K8S=yes ETCD_START_FROM_SNAPSHOT=no
 			ETCD_DISASTER_RECOVERY=no ETCD_ROOT_PASSWORD=secret ETCD_AUTH_TOKEN=jwt,priv-key=jwt.pem,sign-method=RS256,ttl=10m
 			ETCD_ADVERTISE_CLIENT_URLS=http://etcd-0.etcd-headless:2379,http://etcd:2379 ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379
 			ETCD_INITIAL_ADVERTISE_PEER_URLS=http://etcd-0.etcd-headless:2380 ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380
 			ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s ETCD_INITIAL_CLUSTER_STATE=new ETCD_CLUSTER_DOMAIN=etcd-headless
 			ETCD_INITIAL_CLUSTER=etcd-0=http://etcd-0.etcd-headless:2380,etcd-1=http://etcd-1.etcd-headless:2380 ETCD_PORT=tcp://10.96.0.7:2379`,
-			warnings: "ETCD_CLUSTER_DOMAIN ETCD_DISASTER_RECOVERY ETCD_ON_K8S ETCD_PORT ETCD_ROOT_PASSWORD ETCD_START_FROM_SNAPSHOT"},
-		"Kubespray": {variables: `ETCD_DATA_DIR=/var/lib/etcd ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379 ETCD_NAME=etcd1 ETCD_PROXY=off
+			warnings: "ETCD_CLUSTER_DOMAIN ETCD_DISASTER_RECOVERY ETCD_ON_K8S ETCD_PORT ETCD_ROOT_PASSWORD ETCD_START_FROM_SNAPSHOT",
+		},
+		"Kubespray": {
+			variables: `ETCD_DATA_DIR=/var/lib/etcd ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379 ETCD_NAME=etcd1 ETCD_PROXY=off
 			ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.1:2380 ETCD_INITIAL_CLUSTER_STATE=existing ETCD_METRICS=basic
 			ETCD_LISTEN_CLIENT_URLS=https://10.0.0.1:2379,https://127.0.0.1:2379 ETCD_ELECTION_TIMEOUT=5000 ETCD_HEARTBEAT_INTERVAL=250
 			ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd ETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380 ETCD_AUTO_COMPACTION_RETENTION=8
@@ -52,7 +55,8 @@ func TestSettingsOfCommonInstallations(t *testing.T) {
 			ETCD_TRUSTED_CA_FILE=ca.pem ETCD_CERT_FILE=member.pem ETCD_KEY_FILE=member-key.pem ETCD_CLIENT_CERT_AUTH=true
 			ETCD_PEER_TRUSTED_CA_FILE=ca.pem ETCD_PEER_CERT_FILE=member.pem ETCD_PEER_KEY_FILE=member-key.pem ETCD_PEER_CLIENT_CERT_AUTH=True
 			ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=True ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s ETCDCTL_CACERT=ca.pem`,
-			warnings: "ETCD_ENABLE_V2"},
+			warnings: "ETCD_ENABLE_V2",
+		},
 		"k3s": {file: clientTLSFile + "  client-cert-auth: true\n  trusted-ca-file: ca.crt" + peerTLSFile + `  client-cert-auth: true
   trusted-ca-file: ca.crt
 election-timeout: 5000
@@ -64,10 +68,12 @@ log-outputs: [stderr]
 logger: zap
 socket-options: {reuse-address: true, reuse-port: true}
 `},
-		"Patroni guide": {variables: `ETCD_NAME=pg1 ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380 ETCD_LISTEN_CLIENT_URLS=http://localhost:2379,http://10.0.0.1:2379
+		"Patroni guide": {
+			variables: `ETCD_NAME=pg1 ETCD_LISTEN_PEER_URLS=http://10.0.0.1:2380 ETCD_LISTEN_CLIENT_URLS=http://localhost:2379,http://10.0.0.1:2379
 			ETCD_INITIAL_ADVERTISE_PEER_URLS=http://10.0.0.1:2380 ETCD_INITIAL_CLUSTER=pg1=http://10.0.0.1:2380,pg2=http://10.0.0.2:2380
 			ETCD_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379 ETCD_ENABLE_V2=true ETCD_INITIAL_ELECTION_TICK_ADVANCE=false ETCD_AUTO_COMPACTION_RETENTION=1`,
-			warnings: "ETCD_INITIAL_ELECTION_TICK_ADVANCE ETCD_ENABLE_V2"},
+			warnings: "ETCD_INITIAL_ELECTION_TICK_ADVANCE ETCD_ENABLE_V2",
+		},
 		"former sample": {file: clientTLSFile + "  ca-file:\n  client-cert-auth: true\n  trusted-ca-file: ca.crt" + peerTLSFile + `  peer-client-cert-auth: true
   trusted-ca-file: ca.crt
   auto-tls: false
