@@ -59,7 +59,7 @@ type closedNewest struct {
 
 func newBarriers(r *Router, d dataShard) *barriers {
 	p := &barriers{}
-	p.confirm.Go, p.closing.Go, p.newest.Go = r.running.run, r.running.run, r.running.run
+	p.confirm.Go, p.closing.Go, p.newest.Go = r.background, r.background, r.background
 	p.confirm.Join = share.Same[struct{}]
 	p.confirm.Ask = func(ctx context.Context, _ struct{}) (none struct{}, err error) { return none, r.confirmOnce(ctx, d) }
 	p.closing.Join = func(a, b closeRequest) closeRequest { return closeRequest{max(a.rev, b.rev), a.reads.with(b.reads)} }
@@ -68,7 +68,7 @@ func newBarriers(r *Router, d dataShard) *barriers {
 	}
 	p.newest.Join = spans.with
 	p.newest.Ask = func(ctx context.Context, q spans) (closedNewest, error) { return r.closeNewestOnce(ctx, d, q.of) }
-	p.bound.Go, p.bound.Join = r.running.run, share.Same[struct{}]
+	p.bound.Go, p.bound.Join = r.background, share.Same[struct{}]
 	p.bound.Ask = func(ctx context.Context, _ struct{}) (uint64, error) { return commitBound(ctx, d) }
 	return p
 }

@@ -196,7 +196,7 @@ func (v *remoteView) openPin(ctx context.Context) error {
 	}
 	pinned, unpin := context.WithCancel(context.WithoutCancel(ctx))
 	v.unpin = unpin
-	return s.r.running.run(func(ctx context.Context) {
+	return s.r.background(func(ctx context.Context) {
 		// Keep the pin alive until Close. Ignore errors: a lost pin fails the next read, and an unreleased one times out.
 		for {
 			select {

@@ -40,7 +40,7 @@ func (r *Router) reroute(ctx context.Context, attempt func(*routing) error) erro
 			pause = timing.Backoff(pause, firstReroutePause, maxReroutePause)
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-r.running.ctx.Done():
+		case <-r.running.Context().Done():
 			return raft.ErrStopped
 		}
 	}

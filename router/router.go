@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
@@ -121,7 +122,7 @@ type Router struct {
 	// attempts tracks the cross-shard transactions that this node coordinates.
 	attempts attempts
 	// running owns the background goroutines.
-	running *lifetime
+	running *lifetime.Lifetime
 	// idleBefore is Config.IdleShards.
 	idleBefore map[uint64]contract.Idle
 	// started is when the router was created.
@@ -147,8 +148,8 @@ func New(c Config) *Router {
 	if r.delivery = c.Delivery; r.delivery == nil {
 		r.delivery = delivery.NewNode(budget.NewSet(budget.Limits{}))
 	}
-	r.revisionCloser, r.running, r.started = newRevisionCloser(r), newLifetime(), time.Now()
-	r.newest.Go, r.newest.Join = r.running.run, share.Same[struct{}]
+	r.revisionCloser, r.running, r.started = newRevisionCloser(r), lifetime.New(context.Background()), time.Now()
+	r.newest.Go, r.newest.Join = r.background, share.Same[struct{}]
 	r.newest.Ask = func(ctx context.Context, _ struct{}) (raft.Block, error) {
 		ctx, cancel := r.bounded(ctx)
 		defer cancel()
@@ -201,8 +202,17 @@ func (r *routing) resume(ctx context.Context) error {
 
 // Close stops the router's background work. It does not close the shards.
 func (r *Router) Close() {
-	r.running.end()
+	r.running.Cancel(raft.ErrStopped)
+	r.running.Stop()
 	r.holding.close()
+}
+
+// background starts fn on a goroutine that Close cancels and waits for. After Close it returns raft.ErrStopped instead.
+func (r *Router) background(fn func(ctx context.Context)) error {
+	if !r.running.Go(fn) {
+		return raft.ErrStopped
+	}
+	return nil
 }
 
 // bounded applies the request timeout. Its cause, raft.ErrTimeout, distinguishes it from the client's deadline.

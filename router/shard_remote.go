@@ -56,9 +56,9 @@ func (r *Router) newRemoteShard(state *system.State, id uint64, applied *atomic.
 			_, err := s.at(holder.Target{Node: node, Over: ctx}).Query(ctx, &holder.Query{})
 			return err
 		},
-		Go: r.running.run, Election: r.election,
+		Go: r.background, Election: r.election,
 	})
-	s.feed = watchfeed.New(watchfeed.Config{Connect: s.connectFeed, Go: r.running.run, Heartbeat: r.election})
+	s.feed = watchfeed.New(watchfeed.Config{Connect: s.connectFeed, Go: r.background, Heartbeat: r.election})
 	s.shared = newBarriers(r, s)
 	return s
 }
@@ -86,7 +86,7 @@ func (s *remoteShard) note(node uint64, status *holder.Status) {
 func (s *remoteShard) await(ctx context.Context, leaderless bool) (holder.Target, error) {
 	return s.locator.Await(ctx, leaderless, func() error {
 		switch {
-		case s.r.running.ctx.Err() != nil:
+		case s.r.running.Context().Err() != nil:
 			return raft.ErrStopped
 		case s.r.replaced(s):
 			return shard.ErrFrozen
@@ -271,7 +271,7 @@ func (s *remoteShard) present() int64 {
 	fresh := time.Now().Before(s.nextRefresh)
 	s.mu.Unlock()
 	if !fresh {
-		ctx, cancel := context.WithTimeout(s.r.running.ctx, s.AnswerTimeout())
+		ctx, cancel := context.WithTimeout(s.r.running.Context(), s.AnswerTimeout())
 		defer cancel()
 		validFor := maxPresentAge
 		if _, err := s.query(ctx, false, &holder.Query{}); err != nil {

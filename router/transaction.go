@@ -461,7 +461,7 @@ func (t *coordinator) decide(ctx context.Context, d *commit.Decision) (rev int64
 func (t *coordinator) abortInBackground(id commit.ID, perhapsDecided bool) {
 	participants := slices.Clone(t.participants)
 	primary := t.primary
-	_ = t.r.running.run(func(ctx context.Context) {
+	_ = t.r.background(func(ctx context.Context) {
 		ctx, cancel := t.r.bounded(ctx)
 		defer cancel()
 		if perhapsDecided {

@@ -59,7 +59,7 @@ func (r *routing) raiseEpochBarriers(ctx context.Context, s *auth.State) error {
 		}
 	}
 	if r.partialCluster() && r.recording.CompareAndSwap(false, true) {
-		_ = r.running.run(func(ctx context.Context) {
+		_ = r.background(func(ctx context.Context) {
 			defer r.recording.Store(false)
 			_ = r.userStore.RecordFenced(ctx, s.Epoch) // the next request retries
 		})

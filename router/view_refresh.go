@@ -37,7 +37,7 @@ func (r *routing) refresh(overdue, newest int64) {
 		calls[node].shards = append(calls[node].shards, d)
 	}
 	for node, batch := range calls {
-		_ = r.running.run(func(ctx context.Context) { r.revisionCloser.send(ctx, node, batch) }) // fails only after Close
+		_ = r.background(func(ctx context.Context) { r.revisionCloser.send(ctx, node, batch) }) // fails only after Close
 	}
 }
 

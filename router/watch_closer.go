@@ -103,7 +103,7 @@ func (c *revisionCloser) want(d *localShard, rev int64) {
 
 // wantLocked requests, without waiting, that rev be closed on d. c.mu must be held.
 func (c *revisionCloser) wantLocked(d *localShard, rev int64) {
-	if !c.running && c.r.running.run(c.run) != nil {
+	if !c.running && c.r.background(c.run) != nil {
 		return // the router is closed
 	}
 	c.running = true
@@ -139,7 +139,7 @@ func (c *revisionCloser) run(ctx context.Context) {
 			return
 		}
 		for node, a := range calls {
-			if c.r.running.run(func(ctx context.Context) { c.send(ctx, node, a) }) != nil {
+			if c.r.background(func(ctx context.Context) { c.send(ctx, node, a) }) != nil {
 				return
 			}
 		}
@@ -219,7 +219,7 @@ func (c *revisionCloser) send(ctx context.Context, node uint64, a *closeBatch) {
 			}
 			a.finish(d, err)
 		}
-		if c.r.running.run(finish) != nil {
+		if c.r.background(finish) != nil {
 			return
 		}
 	}
@@ -244,7 +244,7 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 			return
 		}
 		alone := func(ctx context.Context) { a.finish(d, c.r.closeRevision(ctx, d, a.rev, nil)) }
-		if errors.Is(err, raft.ErrStopped) || c.r.running.run(alone) != nil {
+		if errors.Is(err, raft.ErrStopped) || c.r.background(alone) != nil {
 			a.finish(d, err)
 		}
 	})
