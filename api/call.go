@@ -23,10 +23,9 @@ const bytesPerCall = 16 << 10
 //
 // A call acquires request memory, a slot among the calls, response memory and the CPU, in that order.
 type limiter struct {
-	config  *Config
-	gate    *gate
-	codec   *countingCodec
-	surplus surplus
+	config *Config
+	gate   *gate
+	codec  *countingCodec
 	// outage is nil while every shard has a leader.
 	outage atomic.Pointer[outage]
 	// exchanges has the HTTP requests in flight by ID.
@@ -107,13 +106,6 @@ func (c *budgetedCall) markHolder() {
 
 // serve admits a unary call and runs it.
 func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
-	done, err := c.l.surplus.admit(c, req)
-	if err != nil {
-		return nil, err
-	}
-	if done != nil {
-		defer done()
-	}
 	ctx = c.classify(ctx, req)
 	if err := c.takeSlots(ctx, req, contract.Single, 1); err != nil {
 		return nil, toStatus(err)

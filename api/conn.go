@@ -163,9 +163,6 @@ type conn struct {
 	login atomic.Pointer[login]
 	// holder is set once the connection has asked for a lease or a lock, or made an urgent call, so it probably holds leases.
 	holder atomic.Bool
-	// polls is set once the connection opens a lock stream without a heartbeat interval. That identifies the Go client of
-	// release 1.0, which polls its lock queue entries.
-	polls atomic.Bool
 	// calls counts the calls, streams and transfers in flight. lastCall is the time of the last activity, in nanoseconds since
 	// the connection opened, or 0 if there was none. It is updated when an idle connection becomes busy and when a call ends.
 	calls, lastCall atomic.Int64

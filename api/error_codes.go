@@ -89,7 +89,7 @@ func errorCodeOf(err error) errorCode {
 	case detailOf[*latchkeyv1.Deadlock](err) != nil:
 		return codeDeadlock
 	case retryDelay(err) > 0:
-		return cmp.Or(codesByText[text(err)], codeRateLimited)
+		return codeRateLimited
 	default:
 		return cmp.Or(codesByText[text(err)], codesByStatus[status.Code(err)], codeInternal)
 	}

@@ -276,14 +276,6 @@ func overQuota(over *tenant.ExceededError) error {
 	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(over.RetryAfter)})
 }
 
-// The errors for surplus calls, with a retry delay in their details. errSurplusPoll is Unavailable so that clientv3 retries
-// the read. It avoids etcd's error text, for which clientv3 would drop the details.
-var (
-	errSurplusPoll    = withDetails(status.New(codes.Unavailable, "latchkey: too many requests; the node is congested, retry later"), surplusRetry)
-	errSurplusAcquire = withDetails(status.Convert(errTooManyRequests), surplusRetry)
-	surplusRetry      = &errdetails.RetryInfo{RetryDelay: durationpb.New(surplusDelay)}
-)
-
 // retryDelay returns the delay in an error's details, or 0.
 func retryDelay(err error) time.Duration {
 	return detailOf[*errdetails.RetryInfo](err).GetRetryDelay().AsDuration()

@@ -104,7 +104,6 @@ func (i *interceptors) observe(method string, n int) observation {
 func (o *observation) end(ctx context.Context, req any, err error) {
 	took := time.Since(o.began)
 	o.steps.requests.ended(ctx, req, o.method, took, err)
-	o.steps.limiter.surplus.ended(req, took, err)
 	o.steps.logFailure(ctx, o.method, err)
 	o.series.end(took, countSuccess(o.series.sent, err))
 }

@@ -59,11 +59,7 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // an idle lock stream must not prevent eviction; each call on it pins the connection itself
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
-	interval := requestedHeartbeat(ctx)
-	if conn := callOf(ctx).conn; conn != nil && interval == 0 {
-		conn.polls.Store(true)
-	}
-	return lockStreamStatus(s.mux.Serve(ctx, p, interval))
+	return lockStreamStatus(s.mux.Serve(ctx, p, requestedHeartbeat(ctx)))
 }
 
 // heartbeatMetadata is the metadata key by which a client chooses its heartbeat interval.

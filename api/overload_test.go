@@ -233,6 +233,51 @@ func TestStuckCallsLeaveRoom(t *testing.T) {
 	})
 }
 
+// The lock stream has the same test, TestStreamRenewsBesideFullBudgets.
+func TestHolderRenewsWhileItsOtherCallsQueue(t *testing.T) {
+	withLimits(t, budget.Limits{Calls: 4}, func(l *limited) {
+		t, ctx, conn := l.t, l.t.Context(), l.dial()
+		locks := latchkeyv1.NewLocksClient(conn)
+		held, err := locks.Acquire(ctx, lockRequest)
+		check(t, err)
+		grant := held.GetGrants()[0]
+		defer l.stall(10, func() { _, _ = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")}) })()
+		defer l.exhaust(l.budgets.Calls)()
+		l.want(l.budgets.Calls, true, 7)
+
+		_, err = locks.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: grant.GetSessionId()})
+		check(t, err)
+		_, err = locks.Renew(ctx, &latchkeyv1.RenewRequest{LockKey: "l", ClientId: "c", FencingToken: grant.GetFencingToken()})
+		check(t, err)
+		status, _ := l.post(ctx, "/api/v1/sessions/renew", fmt.Sprintf(`{"session_id":"%x"}`, grant.GetSessionId()))
+		diff(t, http.StatusOK, status)
+		l.want(l.budgets.Calls, true, 7)
+	})
+}
+
+// Clients of release 1.0 repeat an acquire that is slow, and then abandon the first attempt.
+func TestDuplicateAcquireKeepsItsPosition(t *testing.T) {
+	withHolder(t, budget.Limits{}, func(l *limited, s *rawStream, held *latchkeyv1.QueueEntry) {
+		const path = "/api/v1/locks/acquire"
+		session := s.acquire("a").GetAcquire().GetSessionId()
+		body := fmt.Sprintf(`{"lock_key":"a","session_id":"%x","request_id":"r","block_time_ms":60000,"keep_position":true}`, session)
+		first, hangUp := context.WithCancel(l.t.Context())
+		go l.post(first, path, body)
+		s.wantWaiters(1)
+		s.wait(s.acquire("a"))
+		duplicate := make(chan int, 1)
+		go func() {
+			status, _ := l.post(l.t.Context(), path, body)
+			duplicate <- status
+		}()
+		s.wantWaiters(2)
+		hangUp()
+		s.wantWaiters(2)
+		s.result(s.start(removeCall(held)))
+		diff(l.t, http.StatusOK, <-duplicate)
+	})
+}
+
 func TestStreamsAreLimited(t *testing.T) {
 	withLimits(t, budget.Limits{Streams: 1}, func(l *limited) {
 		t := l.t
