@@ -8,11 +8,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
-	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
-
-	"github.com/latchkey-db/latchkey/internal/node"
 )
 
 const (
@@ -24,43 +21,25 @@ const (
 	mostPercent    = 400
 )
 
-// paceHeap sets how often the memory of the process is collected: each collection sets when
-// the next one is due. It is called once in a process.
-//
-// Go collects when the heap has doubled since the last collection. A node has little that
-// lives, and makes garbage with each call, so that under load it would collect many times
-// a second, and spend more time on that than on its log. So a small heap may grow by
-// room, whatever lives in it, and only a large one has to double. A collection costs little
-// for memory without pointers, such as leases, so a heap that is mostly of that kind grows less.
-//
-// ceiling is that of [headroom].
-func paceHeap(ceiling uint64) { newPacer(ceiling).follow() }
-
 // cycle is garbage from the start, so that the next collection finds it. It is larger than
 // what the runtime packs together with others.
 type cycle [32]byte
 
-// pacer applies the policy to the runtime.
+// pacer sets the heap's growth until the next collection, after each collection.
+//
+// By default, Go collects when the heap has doubled. A node has little live data and allocates for every
+// call, so under load it would collect many times a second. So a small heap may grow by room, and only
+// a large one has to double. Memory without pointers, such as leases, is cheap to collect, so a
+// heap that is mostly of that kind grows less.
 type pacer struct {
-	read       func() heapReading
-	setPercent func(int) int
-	// release collects, and returns the free memory to the operating system.
-	release func()
-
 	// mu protects the remaining fields.
-	mu       sync.Mutex
-	headroom headroom
+	mu         sync.Mutex
+	setPercent func(int) int
 	// percent is the one last set. Setting it stops the world.
 	percent int
-	// reviewing is set while a timer for review runs.
-	reviewing bool
 }
 
-func newPacer(ceiling uint64) *pacer {
-	return &pacer{read: readHeap, setPercent: debug.SetGCPercent, release: debug.FreeOSMemory, headroom: headroom{ceiling: ceiling}}
-}
-
-// follow calls afterCollection now and after each collection.
+// follow calls afterCollection now and after each collection. A process calls it once.
 func (p *pacer) follow() {
 	p.afterCollection()
 	runtime.AddCleanup(new(cycle), (*pacer).follow, p)
@@ -69,46 +48,25 @@ func (p *pacer) follow() {
 func (p *pacer) afterCollection() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.headroom.afterCollection(p.read())
-	p.applyLocked()
-}
-
-// review runs on a timer, because an idle process collects only every two minutes.
-func (p *pacer) review() {
-	p.mu.Lock()
-	withdrawn := p.headroom.review(p.read())
-	p.reviewing = false
-	p.applyLocked()
-	p.mu.Unlock()
-	if withdrawn {
-		p.release()
-	}
-}
-
-func (p *pacer) applyLocked() {
-	if next := p.headroom.percent(); next != p.percent {
+	heap := readHeap()
+	if next := percent(heap.live, heap.scanned); next != p.percent {
 		p.percent = next
 		p.setPercent(next)
 	}
-	if p.headroom.granted && !p.reviewing {
-		p.reviewing = true
-		time.AfterFunc(reviewInterval, p.review)
-	}
+}
+
+// heapReading is the state of the heap, in bytes.
+type heapReading struct {
+	// live is the heap that the last collection left.
+	live uint64
+	// scanned is the part of the heap with pointers. It includes new garbage, so it is valid only just after a collection.
+	scanned uint64
 }
 
 func readHeap() heapReading {
-	s := []metrics.Sample{
-		{Name: "/gc/heap/live:bytes"},
-		{Name: "/gc/scan/heap:bytes"},
-		{Name: "/gc/scan/stack:bytes"},
-		{Name: "/gc/scan/globals:bytes"},
-		{Name: "/gc/heap/allocs:bytes"},
-	}
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
 	metrics.Read(s)
-	return heapReading{
-		at: time.Now(), live: s[0].Value.Uint64(), scanned: s[1].Value.Uint64(), roots: s[2].Value.Uint64() + s[3].Value.Uint64(),
-		allocated: s[4].Value.Uint64(), goroutines: uint64(runtime.NumGoroutine()),
-	}
+	return heapReading{live: s[0].Value.Uint64(), scanned: s[1].Value.Uint64()}
 }
 
 // percent returns by how much a heap may grow of which so many bytes live, in hundredths
@@ -161,6 +119,7 @@ func manageHeap(memory int64, log *slog.Logger) (started func()) {
 	debug.SetGCPercent(startupPercent)
 	return func() {
 		debug.FreeOSMemory() // an idle node would keep the garbage of startup for minutes
-		paceHeap(headroomCeiling(node.MemoryLimit(), debug.SetMemoryLimit(-1)))
+		p := &pacer{setPercent: debug.SetGCPercent}
+		p.follow()
 	}
 }

@@ -38,7 +38,7 @@ func TestPercent(t *testing.T) {
 // TestPace grows and shrinks the live heap. It changes the collector of the whole process, so it
 // is not parallel. It only reads the percent: the pacer assumes that nothing else sets it.
 func TestPace(t *testing.T) {
-	p := newPacer(0)
+	p := &pacer{setPercent: debug.SetGCPercent}
 	p.follow()
 	t.Cleanup(func() {
 		p.mu.Lock()
