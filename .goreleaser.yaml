@@ -12,6 +12,8 @@ builds:
     # The binary takes its commit from Go's build information.
     flags: [-trimpath, -buildvcs=true]
     ldflags: [-s -w]
+    # gRPC's unused trace page links html/template, which keeps the linker from dropping unused methods.
+    tags: [grpcnotrace]
     mod_timestamp: "{{ .CommitTimestamp }}"
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
 

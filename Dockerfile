@@ -3,7 +3,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/latchkey ./cmd/latchkey && mkdir -p /out/var/latchkey
+RUN CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags="-s -w" -o /out/latchkey ./cmd/latchkey && mkdir -p /out/var/latchkey
 RUN mkdir /out/doc && install -m 644 LICENSE /out/doc && go run -C tools ./notices ../cmd/latchkey /out/doc/THIRD_PARTY_NOTICES "linux_$(go env GOARCH)"
 
 FROM scratch

@@ -124,7 +124,7 @@ func linkedPackages(dir string, targets []string) ([]listedPackage, error) {
 			return nil, fmt.Errorf("target %q does not have the form OS_ARCH", target)
 		}
 		env := []string{"CGO_ENABLED=0", "GOOS=" + goos, "GOARCH=" + goarch}
-		list, err := goCommand(dir, env, "list", "-deps", "-json=ImportPath,Dir,EmbedFiles,Module")
+		list, err := goCommand(dir, env, "list", "-tags=grpcnotrace", "-deps", "-json=ImportPath,Dir,EmbedFiles,Module")
 		if err != nil {
 			return nil, err
 		}
