@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"runtime"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
@@ -12,6 +11,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
+
+// defaultLogShards is the number of workers that write the Raft log of a new directory. A single worker lets all
+// shards share each fsync.
+const defaultLogShards = 1
 
 func (n *Node) openDir(ctx context.Context, o *Options) error {
 	self, ok := o.Config.InitialCluster[o.Config.Name]
@@ -47,24 +50,9 @@ func newIdentity(c *config.Config, self types.URLs, salt string) datadir.Identit
 		JoinSecret:   joinSecret(c.ClusterToken, salt),
 		Salt:         salt,
 		Nodes:        firstNodes(c),
-		LogShards:    defaultLogShards(),
+		LogShards:    defaultLogShards,
 
 		ChecksAddresses: true,
-	}
-}
-
-// defaultLogShards is the number of workers that write the log, by cores. One makes the largest
-// groups for each fsync; more pay only where there are cores for them.
-func defaultLogShards() uint64 {
-	switch cores := runtime.NumCPU(); {
-	case cores <= 4:
-		return 1
-	case cores <= 8:
-		return 2
-	case cores <= 16:
-		return 4
-	default:
-		return 8
 	}
 }
 

@@ -202,7 +202,7 @@ func (a *admission) identity() datadir.Identity {
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
 		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(a.token, a.Salt)),
 		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(a.token, a.Salt)), Salt: a.Salt, TokenChanges: a.TokenChanges,
-		Nodes: a.Nodes, LogShards: defaultLogShards(), ChecksAddresses: a.ChecksAddresses,
+		Nodes: a.Nodes, LogShards: defaultLogShards, ChecksAddresses: a.ChecksAddresses,
 	}
 }
 

@@ -74,7 +74,7 @@ type Config struct {
 	// zoneFile is the file that Zone is read from, if any.
 	zoneFile string
 	// LogShards is the number of workers that write the data shards' Raft log, fixed at the
-	// first start; 0 leaves it to the number of cores.
+	// first start; 0 means one for a new data directory.
 	LogShards uint
 	// ForceNewCluster is etcd's flag. A node accepts it only as the sole member.
 	ForceNewCluster bool

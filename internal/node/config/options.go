@@ -128,7 +128,7 @@ func (c *Config) memberOptions() []option {
 		{name: "listen-peer-urls", value: urls(&c.ListenPeerURLs), help: "URLs to listen on for peer traffic"},
 		{name: "heartbeat-interval", value: milliseconds(&c.HeartbeatInterval), help: "Raft heartbeat interval in milliseconds"},
 		{name: "election-timeout", value: milliseconds(&c.ElectionTimeout), help: "Raft election timeout in milliseconds; at least five heartbeat intervals, at most 50000"},
-		{name: "log-shards", value: number(&c.LogShards, 0, 256), help: "Number of Raft log writers; fixed at the first start (0: based on the number of cores)"},
+		{name: "log-shards", value: number(&c.LogShards, 0, 256), help: "Number of Raft log writers; fixed at the first start (0: one for a new data directory, otherwise its existing number)"},
 		{name: "socket-reuse-port", value: toggle(&c.ReusePort), key: "socket-options.reuse-port", help: "Set SO_REUSEPORT on listeners"},
 		{name: "socket-reuse-address", value: toggle(&c.ReuseAddress), key: "socket-options.reuse-address", help: "Set SO_REUSEADDR on listeners"},
 		{name: "wal-dir", value: unreadText(""), idle: idleLog},
