@@ -1,6 +1,9 @@
 package budget
 
-import "testing"
+import (
+	"math"
+	"testing"
+)
 
 // sizes returns the limit of each budget, and the largest response.
 func sizes(l Limits) map[string]int64 {
@@ -28,5 +31,28 @@ func TestWorkInFlightFollowsTheCores(t *testing.T) {
 	}
 	if got := sizes(Limits{Memory: 4 << 30, Cores: 2, Responses: 1 << 30}); got["responses"] != 1<<30 {
 		t.Errorf("a flag does not override the default: %v", got)
+	}
+}
+
+// An overflow would show as a budget that shrinks.
+func TestDefaultsGrowWithTheMachine(t *testing.T) {
+	var smaller map[string]int64
+	for _, l := range []Limits{
+		{Memory: 4 << 30, Cores: 2, Files: 1024},
+		{Memory: 1 << 40, Cores: 64, Files: 1 << 20},
+		{Memory: 1 << 40, Cores: 256, Files: math.MaxInt32},
+		{Memory: 32 << 40, Cores: 2048, Files: math.MaxInt32},
+	} {
+		got := sizes(l)
+		got["connections"] = l.withDefaults().Connections
+		for name, size := range got {
+			if size <= 0 || size < smaller[name] {
+				t.Errorf("%s is %d with %+v, and %d on a smaller machine", name, size, l, smaller[name])
+			}
+		}
+		if bytes := got["requests"] + got["responses"] + got["events"] + got["lock_queues"]; bytes > l.Memory*3/4 {
+			t.Errorf("the budgets admit %d bytes with %+v", bytes, l)
+		}
+		smaller = got
 	}
 }
