@@ -66,14 +66,17 @@ type Config struct {
 	ShardsOfRange func(key, end []byte) []uint64
 	// Leaderless returns the data shards without a known leader, which the lock API's timeouts name. It may be nil.
 	Leaderless func() []uint64
-	// OutOfSpace reports whether the shard of a lease, or for 0 every shard, lacks the disk space to grow. It may be nil.
+	// OutOfSpace reports whether the shard of a lease, or for 0 every shard, lacks the disk space to grow.
+	// If it is nil, the server calls the LeaseOutOfSpace method of Leases, which router.Router has. Without either, there is always space.
 	OutOfSpace func(lease int64) bool
 	// Stranded reports whether this node is to blame for a shard's slow read barrier, for example because it is partitioned.
 	// Only then do lock streams tell their clients that the node lags. If it is nil, they always blame this node.
 	Stranded func(ctx context.Context, shard uint64) bool
-	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token. It may be nil.
+	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token.
+	// If it is nil, the server reads the State method of Cluster, which system.Cluster has. Without either, the floor is 0.
 	TokenFloor func() int64
-	// KeepsMinimums reports whether all nodes support a lock's minimum hold. If it is nil, they do.
+	// KeepsMinimums reports whether all nodes support a lock's minimum hold.
+	// If it is nil, the server reads the State method of Cluster. Without either, they do.
 	KeepsMinimums func() bool
 	// OnLockTxn is called after a put by a transaction that its client has marked as part of a lock. It may be nil.
 	OnLockTxn func()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // adaptBackend moves the released fields of c into the nil fields of c.Backend. Afterwards the services can reach the
@@ -19,7 +20,39 @@ func adaptBackend(c *Config) {
 	fill(&b.Users, &c.Users, adaptUsers)
 	fill(&b.Cluster, &c.Cluster, adaptCluster)
 	fill(&b.Maintenance, &c.Maintenance, adaptMaintenance)
+	adaptHooks(c)
 }
+
+// adaptHooks lets the released functions of c that are not nil replace the backend's methods.
+func adaptHooks(c *Config) {
+	b := &c.Backend
+	if b.Cluster != nil && (c.TokenFloor != nil || c.KeepsMinimums != nil) {
+		hooks := contract.LockHooks{Floor: c.TokenFloor, Minimums: c.KeepsMinimums}
+		b.Cluster = hookedCluster{b.Cluster, hooks.Or(b.Cluster)}
+	}
+	if b.Leases != nil && c.OutOfSpace != nil {
+		b.Leases = hookedLeases{b.Leases, c.OutOfSpace}
+	}
+}
+
+type hookedCluster struct {
+	contract.Cluster
+	hooks contract.LockHooks
+}
+
+// TokenFloor prefers Config.TokenFloor.
+func (c hookedCluster) TokenFloor() int64 { return c.hooks.TokenFloor() }
+
+// KeepsMinimums prefers Config.KeepsMinimums.
+func (c hookedCluster) KeepsMinimums() bool { return c.hooks.KeepsMinimums() }
+
+type hookedLeases struct {
+	contract.Leases
+	outOfSpace func(lease int64) bool
+}
+
+// LeaseOutOfSpace calls Config.OutOfSpace.
+func (l hookedLeases) LeaseOutOfSpace(id int64) bool { return l.outOfSpace(id) }
 
 func fill[Full, Released any](full *Full, released *Released, adapt func(Released) Full) {
 	if any(*full) == nil && any(*released) != nil {
@@ -56,12 +89,13 @@ func (s adaptedStore) Write(ctx context.Context, b contract.Batch) {
 }
 
 func adaptLeases(l Leases) contract.Leases {
-	return adaptedLeases{l, contract.Optional[dataLeaders](l, fallbacks{})}
+	return adaptedLeases{l, contract.Optional[dataLeaders](l, fallbacks{}), contract.Optional[diskSpace](l, fallbacks{})}
 }
 
 type adaptedLeases struct {
 	Leases
 	dataLeaders
+	diskSpace
 }
 
 // LeaseRenew passes admit in the context, because the released method has no such parameter.
@@ -92,11 +126,31 @@ func (u adaptedUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) 
 }
 
 func adaptCluster(c Cluster) contract.Cluster {
-	return contract.Optional[contract.Cluster](c, struct {
-		Cluster
-		fallbacks
-	}{Cluster: c})
+	var safety contract.LockSafety = contract.NeverRestored{}
+	if record, ok := c.(clusterRecord); ok {
+		safety = recordedSafety{record}
+	}
+	return adaptedCluster{c, contract.Optional[confirmer](c, fallbacks{}), safety}
 }
+
+type adaptedCluster struct {
+	Cluster
+	confirmer
+	contract.LockSafety
+}
+
+// recordedSafety reads the state of a released Cluster that is built on system.Cluster.
+type recordedSafety struct{ record clusterRecord }
+
+// TokenFloor returns the revision of the last restore or rollback. The state does not tell a migration from etcd apart
+// from a restore, so this counts both.
+func (s recordedSafety) TokenFloor() int64 {
+	c := &s.record.State().Cluster
+	return max(c.FirstRevision, c.Rollback.Revision)
+}
+
+// KeepsMinimums checks the cluster version.
+func (s recordedSafety) KeepsMinimums() bool { return s.record.State().KeepsMinimums() }
 
 func adaptMaintenance(m Maintenance) contract.Maintenance {
 	return adaptedMaintenance{
@@ -122,11 +176,17 @@ func (m adaptedMaintenance) WriteSnapshot(ctx context.Context, w contract.Snapsh
 	return m.Maintenance.WriteSnapshot(ctx, w)
 }
 
-// The optional extensions of Leases and Maintenance.
+// The optional extensions of Leases, Cluster and Maintenance.
 type (
-	dataLeaders interface{ KnowsDataLeader() bool }
-	catchingUp  interface{ AwaitCaughtUp(context.Context) error }
-	keyOwner    interface{ OwnKey() []byte }
+	dataLeaders   interface{ KnowsDataLeader() bool }
+	diskSpace     interface{ LeaseOutOfSpace(id int64) bool }
+	clusterRecord interface{ State() *system.State }
+	confirmer     interface {
+		ConfirmAlarms(context.Context) error
+		ConfirmSize(context.Context) error
+	}
+	catchingUp interface{ AwaitCaughtUp(context.Context) error }
+	keyOwner   interface{ OwnKey() []byte }
 )
 
 // fallbacks has the methods that a released Leases, Cluster or Maintenance may lack.
@@ -134,6 +194,9 @@ type fallbacks struct{}
 
 // KnowsDataLeader returns false, so a keepalive stream's require-leader check depends only on the system shard's leader.
 func (fallbacks) KnowsDataLeader() bool { return false }
+
+// LeaseOutOfSpace assumes that the disks have space.
+func (fallbacks) LeaseOutOfSpace(int64) bool { return false }
 
 // ConfirmAlarms assumes that the node does not lag.
 func (fallbacks) ConfirmAlarms(context.Context) error { return nil }

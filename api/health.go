@@ -23,12 +23,11 @@ import (
 // healthChecks serves /health, /livez and /readyz.
 type healthChecks struct {
 	store   contract.Store
+	leases  contract.Leases
 	own     contract.Maintenance
 	cluster contract.Cluster
 	timeout time.Duration
 	log     *slog.Logger
-	// outOfSpace is Config.OutOfSpace.
-	outOfSpace func(lease int64) bool
 
 	success, failure prometheus.Counter
 	last             *prometheus.GaugeVec
@@ -53,6 +52,7 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 	}
 	h := &healthChecks{
 		store:   c.Backend.Store,
+		leases:  c.Backend.Leases,
 		own:     c.Backend.Maintenance,
 		cluster: c.Backend.Cluster,
 		timeout: c.RequestTimeout,
@@ -67,7 +67,6 @@ func newHealthChecks(c *Config) (*healthChecks, error) {
 			name("healthchecks_total", "The total number of each kind of healthcheck.")),
 			[]string{"type", "name", "status"}),
 	}
-	h.outOfSpace = c.OutOfSpace
 	for _, m := range []prometheus.Collector{h.success, h.failure, h.last, h.total} {
 		if err := c.Metrics.Register(m); err != nil {
 			return nil, fmt.Errorf("register health metrics: %w", err)
@@ -144,7 +143,7 @@ func (h *healthChecks) fault(ctx context.Context, excluded []string, serializabl
 		return "ALARM " + a.GetAlarm().String()
 	}
 	// Monitors know rejected writes by the alarm's name.
-	if name := pb.AlarmType_NOSPACE.String(); h.outOfSpace != nil && h.outOfSpace(0) && !slices.Contains(excluded, name) {
+	if name := pb.AlarmType_NOSPACE.String(); h.leases.LeaseOutOfSpace(0) && !slices.Contains(excluded, name) {
 		return "ALARM " + name
 	}
 	if !serializable && h.cluster.Leader() == 0 {

@@ -47,7 +47,7 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 		if err := s.admit.write(ctx, contract.Single, proto.Size(r), cost > 0); err != nil {
 			return nil, err
 		}
-		if cost > 0 && s.admit.outOfSpace != nil && s.admit.outOfSpace(r.GetID()) {
+		if cost > 0 && s.leases.LeaseOutOfSpace(r.GetID()) {
 			return nil, diskFullError{}
 		}
 		if r.GetTTL() > maxLeaseTTL {

@@ -12,6 +12,8 @@ import (
 // lockStore is the backend of package lock. It calls the KV and Lease services, so that lock operations pass the same
 // authentication and admission as clients' requests.
 type lockStore struct {
+	contract.LockSafety
+
 	kv    *kvService
 	lease *leaseService
 	// watches is the backend itself, not the Watch service, so its watchers bypass permission checks.

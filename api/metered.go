@@ -141,3 +141,6 @@ func (m *meteredStore) Divided(key, end []byte) bool { return m.store.Divided(ke
 
 // KnowsDataLeader is not metered, because it reads no keys.
 func (m *meteredStore) KnowsDataLeader() bool { return m.leases.KnowsDataLeader() }
+
+// LeaseOutOfSpace is not metered, because it reads no keys.
+func (m *meteredStore) LeaseOutOfSpace(id int64) bool { return m.leases.LeaseOutOfSpace(id) }

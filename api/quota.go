@@ -30,8 +30,6 @@ type admission struct {
 	cluster contract.Cluster
 	// size returns the logical size in bytes of all retained versions and of the leases.
 	size func() int64
-	// outOfSpace is Config.OutOfSpace.
-	outOfSpace func(lease int64) bool
 	// quota is in bytes; negative means none.
 	quota int64
 	// copying is the total size of the stored values that in-flight puts with ignore_value will copy. It is

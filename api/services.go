@@ -41,8 +41,7 @@ func (s *Server) services() *services {
 		minLeaseTTL:     c.shortestLease(),
 	}
 	admit := &admission{
-		outOfSpace: c.OutOfSpace,
-		rules:      ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
+		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}
 	gate := &gate{users: b.Users, tokens: c.Tokens, tokensPending: c.TokensPending, certificates: c.CertificateUsers, log: s.log}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate, usage: c.Usage, onLockTxn: c.OnLockTxn}
@@ -76,11 +75,10 @@ func (s *Server) services() *services {
 		health: s.health,
 		gate:   gate,
 	}
-	below := lockStore{kv: kv, lease: leases, watches: b.Watches}
+	below := lockStore{LockSafety: b.Cluster, kv: kv, lease: leases, watches: b.Watches}
 	s.locks = lock.New(lock.Config{
 		Backend: contract.LockBackend{Store: below, Node: below, Host: below},
-		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues, TokenFloor: c.TokenFloor,
-		KeepsMinimums: c.KeepsMinimums,
+		Peers:   c.Peers, Patience: c.ElectionTimeout, Now: time.Now, ShardOf: c.ShardOfKey, Memory: c.Budgets.LockQueues,
 		Local: func(key []byte) bool {
 			_, local := b.Store.BatchShard(key)
 			return local

@@ -17,7 +17,7 @@ import (
 func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
 	// The checks use a throwaway registry, because the Server registers the same metrics later.
 	c := Config{
-		Backend: contract.Backend{Store: emptyBackend{}, Maintenance: emptyBackend{}, Cluster: emptyBackend{}},
+		Backend: contract.Backend{Store: emptyBackend{}, Leases: emptyBackend{}, Maintenance: emptyBackend{}, Cluster: emptyBackend{}},
 		Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log,
 	}
 	checks, err := newHealthChecks(&c)
@@ -41,6 +41,7 @@ func (s *Server) Handler(t Traffic) (http.Handler, error) {
 // emptyBackend is the backend of a starting node. It implements only the methods that health checks call.
 type emptyBackend struct {
 	contract.Store
+	contract.Leases
 	contract.Maintenance
 	contract.Cluster
 }
@@ -55,6 +56,9 @@ func (emptyBackend) ReadOwn(context.Context) error { return nil }
 
 // OwnKey is nil, because Read reads no key.
 func (emptyBackend) OwnKey() []byte { return nil }
+
+// LeaseOutOfSpace returns false, because no shard is known yet.
+func (emptyBackend) LeaseOutOfSpace(int64) bool { return false }
 
 // Leader returns 0, for no leader.
 func (emptyBackend) Leader() uint64 { return 0 }

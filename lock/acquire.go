@@ -70,7 +70,7 @@ func (s *Service) AcquireAll(ctx context.Context, names []string, r *Request) ([
 	if err := r.check(names); err != nil {
 		return nil, err
 	}
-	if r.Minimum > 0 && !s.keepsMinimums() {
+	if r.Minimum > 0 && !s.node.KeepsMinimums() {
 		return nil, &FieldError{"hold_at_least_ms", "is not supported by every node; upgrade all nodes and finalize the upgrade"}
 	}
 	if r.Session != 0 && r.TTL > 0 {

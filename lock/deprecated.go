@@ -22,7 +22,11 @@ func adaptBackend(c *Config) contract.LockBackend {
 		b.Store = adaptedStore{releasedStore{c.Store}, adapted, adapted}
 	}
 	if b.Node == nil {
-		b.Node = adaptedNode{c.Node}
+		b.Node = adaptedNode{Node: c.Node}
+	}
+	if c.TokenFloor != nil || c.KeepsMinimums != nil {
+		hooks := contract.LockHooks{Floor: c.TokenFloor, Minimums: c.KeepsMinimums}
+		b.Node = hookedNode{b.Node, hooks.Or(b.Node)}
 	}
 	if b.Host == nil {
 		b.Host = contract.Optional[contract.LockHost](c.Store, routerHost{})
@@ -45,12 +49,27 @@ func (s adaptedStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, _
 	return s.Store.LeaseGrant(ctx, r)
 }
 
-type adaptedNode struct{ Node }
+type adaptedNode struct {
+	Node
+	contract.NeverRestored
+}
 
 // NewWatchGroup adapts the node's Watchers.
 func (n adaptedNode) NewWatchGroup() contract.WatchGroup {
 	return contract.AdaptWatchers(n.Watchers())
 }
+
+// hookedNode lets the released functions of Config replace a node's methods.
+type hookedNode struct {
+	contract.LockNode
+	hooks contract.LockHooks
+}
+
+// TokenFloor prefers Config.TokenFloor.
+func (n hookedNode) TokenFloor() int64 { return n.hooks.TokenFloor() }
+
+// KeepsMinimums prefers Config.KeepsMinimums.
+func (n hookedNode) KeepsMinimums() bool { return n.hooks.KeepsMinimums() }
 
 // routerHost is the host for a Store that calls the router directly.
 type routerHost struct{}

@@ -41,10 +41,6 @@ type Service struct {
 	waiting, parked, retrying, timed *budget.Budget
 	// memory is Config.Memory.
 	memory *budget.Budget
-	// tokenFloor is Config.TokenFloor.
-	tokenFloor func() int64
-	// keepsMinimums is Config.KeepsMinimums.
-	keepsMinimums func() bool
 	// trying enforces maxTrying, by lock name.
 	trying fairGates
 
@@ -101,9 +97,10 @@ type Config struct {
 	Local func(key []byte) bool
 	// Memory bounds the bytes of the queue entries that the service keeps for queries and lists. If it is nil, nothing does.
 	Memory *budget.Budget
-	// TokenFloor, unless nil, returns the revision at which the store last continued from older data. No acquire returns a lower token.
+	// TokenFloor returns the revision of the last restore or rollback. No acquire returns a lower token.
+	// Set it if the store can be restored: with Node, nil means a floor of 0.
 	TokenFloor func() int64
-	// KeepsMinimums reports whether all nodes support a lock's minimum hold. If it is nil, they do.
+	// KeepsMinimums reports whether all nodes support a lock's minimum hold. With Node, nil means that they do.
 	KeepsMinimums func() bool
 }
 
@@ -117,14 +114,8 @@ func New(c Config) *Service {
 	if c.Local == nil {
 		c.Local = func([]byte) bool { return false }
 	}
-	if c.TokenFloor == nil {
-		c.TokenFloor = func() int64 { return 0 }
-	}
-	if c.KeepsMinimums == nil {
-		c.KeepsMinimums = func() bool { return true }
-	}
 	return &Service{
-		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), timed: fairLimit(maxTimed), tokenFloor: c.TokenFloor, keepsMinimums: c.KeepsMinimums,
+		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), timed: fairLimit(maxTimed),
 		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, peerTimeout: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, local: c.Local, limits: make(map[uint64]*shardLimits),
 		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),

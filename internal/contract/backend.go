@@ -30,6 +30,7 @@ type Router interface {
 type Cluster interface {
 	Membership
 	Alarms
+	LockSafety
 	// ClusterID and MemberID never change while the process runs.
 	ClusterID() uint64
 	MemberID() uint64

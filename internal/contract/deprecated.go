@@ -122,6 +122,38 @@ func (a AdaptedStore) LeaseNear(key []byte) int64 {
 	return a.ReleasedCommands.LeaseNear(key)
 }
 
+// LockHooks is a LockSafety made of the released fields of api.Config or lock.Config.
+type LockHooks struct {
+	Floor    func() int64
+	Minimums func() bool
+}
+
+// Or returns h, with the methods of s in place of its nil functions.
+func (h LockHooks) Or(s LockSafety) LockHooks {
+	if h.Floor == nil {
+		h.Floor = s.TokenFloor
+	}
+	if h.Minimums == nil {
+		h.Minimums = s.KeepsMinimums
+	}
+	return h
+}
+
+// TokenFloor calls Floor.
+func (h LockHooks) TokenFloor() int64 { return h.Floor() }
+
+// KeepsMinimums calls Minimums.
+func (h LockHooks) KeepsMinimums() bool { return h.Minimums() }
+
+// NeverRestored is the LockSafety of a released backend that reports neither restores nor a cluster version.
+type NeverRestored struct{}
+
+// TokenFloor returns 0.
+func (NeverRestored) TokenFloor() int64 { return 0 }
+
+// KeepsMinimums returns true.
+func (NeverRestored) KeepsMinimums() bool { return true }
+
 // AdaptWatchers adapts an api.WatchGroup or lock.Watchers.
 func AdaptWatchers(w Watchers) WatchGroup { return adaptedWatchers{w} }
 

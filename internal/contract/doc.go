@@ -13,6 +13,8 @@
 // Whatever weakens or skips a check is a parameter: Query, AuthEpoch and Quota. A context carries only the caller's
 // identity, its connection and the accounts that pay for the call. The exception is Carry, which only the adapters use.
 //
+// The input of a safety check is a method of these interfaces, so that no configuration can leave it out.
+//
 // A wrapper that guards or meters does not embed what it wraps, so a new method
 // does not compile until every wrapper handles it.
 package contract

@@ -32,8 +32,17 @@ type LockStore interface {
 // LockNode is the keyspace as the lock service itself reads it. It checks no permissions.
 type LockNode interface {
 	Watches
+	LockSafety
 	// Prove reads InShard, without a scope.
 	Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+}
+
+// LockSafety is the cluster state that decides whether a grant is safe.
+type LockSafety interface {
+	// TokenFloor returns the revision of the last restore or rollback, or 0. No acquire may return a lower token.
+	TokenFloor() int64
+	// KeepsMinimums reports whether all nodes support a lock's minimum hold. Until then, no acquire may promise one.
+	KeepsMinimums() bool
 }
 
 // LockHost describes the server's errors and settings.

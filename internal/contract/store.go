@@ -31,6 +31,9 @@ type Leases interface {
 	LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error)
 	// KnowsDataLeader reports whether this node knows the leader of any data shard.
 	KnowsDataLeader() bool
+	// LeaseOutOfSpace reports whether the shard of a lease, or for 0 every shard, lacks the disk space to grow.
+	// LeaseGrant does not check that, so its caller must.
+	LeaseOutOfSpace(id int64) bool
 }
 
 // AdmitFunc tells a scheduler that a renewal is about to wait for several shards, so that an unavailable shard cannot

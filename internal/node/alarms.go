@@ -48,10 +48,12 @@ func (n *Node) newAlarmBarrier(timeout time.Duration) *sharedBarrier {
 	}, n.cluster.Replica().Go, timeout)
 }
 
-// clusterService adds the node's read barriers to the member's cluster service.
+// clusterService adds the node's read barriers and the safety checks of locks to the member's cluster service.
 type clusterService struct {
 	member.Service
 	node *Node
+	// migrated is set if the cluster was restored from an etcd snapshot.
+	migrated bool
 }
 
 var _ contract.Cluster = clusterService{}
@@ -63,6 +65,18 @@ func (s clusterService) ConfirmAlarms(ctx context.Context) error {
 
 // ConfirmSize returns when this node's size reflects every acknowledged deletion and compaction.
 func (s clusterService) ConfirmSize(ctx context.Context) error { return s.node.router.ConfirmSize(ctx) }
+
+// TokenFloor returns the revision of the last restore or rollback. A migration does not count, because its locks stay valid.
+func (s clusterService) TokenFloor() int64 {
+	c := &s.State().Cluster
+	if s.migrated {
+		return c.Rollback.Revision
+	}
+	return max(c.FirstRevision, c.Rollback.Revision)
+}
+
+// KeepsMinimums reports whether all nodes support a lock's minimum hold.
+func (s clusterService) KeepsMinimums() bool { return s.State().KeepsMinimums() }
 
 // trusted returns an error if a CORRUPT alarm says that this node's data may be wrong. The alarm may have been
 // disarmed at another node, so a refusal needs a read barrier, except for a serializable request.

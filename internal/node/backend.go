@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -13,9 +14,10 @@ import (
 // backend returns the layers below the API.
 func (n *Node) backend(strictReconfig bool) contract.Backend {
 	r := n.router.Backend()
+	migrated := strings.HasSuffix(n.dir.Identity().Salt, etcdMarker)
 	return contract.Backend{
 		Store: guardedStore{r, n}, Leases: r, Watches: r, Users: r,
-		Cluster: clusterService{n.member.Service(strictReconfig), n}, Maintenance: maintenance{r, n},
+		Cluster: clusterService{n.member.Service(strictReconfig), n, migrated}, Maintenance: maintenance{r, n},
 	}
 }
 

@@ -23,7 +23,7 @@ var servedWhileCorrupt = []string{
 	// Operators examine and retire the node.
 	"Hash", "HashKV", "Status", "Defragment", "MoveLeader",
 	// These read no keys.
-	"AwaitCaughtUp", "BatchShard", "ClusterRevision", "DBSize", "Divided", "KnowsDataLeader", "LeaseNear", "OwnKey", "PeekRevision", "Revision",
+	"AwaitCaughtUp", "BatchShard", "ClusterRevision", "DBSize", "Divided", "KnowsDataLeader", "LeaseNear", "LeaseOutOfSpace", "OwnKey", "PeekRevision", "Revision",
 }
 
 // callRead calls a function with a valid argument of each type, and then any function that it returns.

@@ -280,8 +280,8 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, Usage: n.member.Usage.Writes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, TokenFloor: n.tokenFloor(), Stranded: n.router.Stranded, OutOfSpace: n.router.LeaseOutOfSpace,
-		KeepsMinimums: func() bool { return n.cluster.State().KeepsMinimums() }, OnLockTxn: n.quota.lockCommand,
+		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
+		OnLockTxn: n.quota.lockCommand,
 	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)

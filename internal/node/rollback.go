@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -77,16 +76,4 @@ func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
 	n.followers.Go(func() { g.Run(ctx) })
 	n.metrics.registry.MustRegister(ownGauge("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.",
 		func() float64 { return oneIf(g.Detected()) }))
-}
-
-// tokenFloor returns api.Config.TokenFloor.
-func (n *Node) tokenFloor() func() int64 {
-	migrated := strings.HasSuffix(n.dir.Identity().Salt, etcdMarker)
-	return func() int64 {
-		c := &n.cluster.State().Cluster
-		if migrated {
-			return c.Rollback.Revision
-		}
-		return max(c.FirstRevision, c.Rollback.Revision)
-	}
 }

@@ -26,6 +26,10 @@ import (
 // routed is a router as locks stand on it.
 type routed struct{ contract.Router }
 
+// The tests that use routed restore nothing, and run the newest cluster version.
+func (routed) TokenFloor() int64   { return 0 }
+func (routed) KeepsMinimums() bool { return true }
+
 // Write offers the commands with an even mod revision, which include all new entries, to a group first.
 func (r routed) Write(ctx context.Context, b contract.Batch) {
 	w := b.Writes[0]
