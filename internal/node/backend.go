@@ -68,7 +68,7 @@ func (s guardedStore) Write(ctx context.Context, b contract.Batch) {
 	}
 	for _, w := range b.Writes {
 		if _, ok := w.Result.(*lockcmd.Result); ok {
-			s.node.quota.lockCommand()
+			s.node.quota.LockCommand()
 			return
 		}
 	}
@@ -82,7 +82,7 @@ func (s guardedStore) admit(ctx context.Context, mode contract.Mode, request pro
 	if err := s.node.rollback.admit(ctx, mode, request); err != nil {
 		return err
 	}
-	return s.node.quota.throttle.admit(ctx, mode, request)
+	return s.node.quota.Admit(ctx, mode, request)
 }
 
 // LeaseNear reads no keys.

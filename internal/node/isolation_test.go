@@ -114,17 +114,17 @@ func TestDefaultCompactionPassesADeadShard(t *testing.T) {
 	value := make([]byte, 10000)
 	// The first node has a replica of the dead shard, and the second has none.
 	for _, m := range []*machine{first[2], second[0]} {
-		m.node.quota.locksUsed.Store(true)
+		m.node.quota.LockCommand()
 		for range 2 {
 			before := m.node.cluster.State().Order.Compacted
 			until(t, "a compaction", func() bool {
-				if !m.node.quota.nearlyFull() {
+				if !m.node.quota.Status().NearlyFull {
 					_, _ = m.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: value}) // the loop retries
 				}
 				return m.node.cluster.State().Order.Compacted > before
 			})
-			until(t, "free space", func() bool { return !m.node.quota.nearlyFull() })
+			until(t, "free space", func() bool { return !m.node.quota.Status().NearlyFull })
 		}
-		m.node.quota.locksUsed.Store(false)
+		m.node.quota.Close() // so that only the next node compacts
 	}
 }

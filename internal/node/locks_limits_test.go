@@ -52,7 +52,7 @@ func TestLockHistoryIsCompactedNearTheQuota(t *testing.T) {
 			if !u.cycle() {
 				t.Fatalf("the store is full after %d cycles", i)
 			}
-			until(t, "history is compacted", func() bool { return !n.quota.nearlyFull() })
+			until(t, "history is compacted", func() bool { return !n.quota.Status().NearlyFull })
 		}
 		if retained, _ := n.router.Sizes(); retained < 50000 {
 			t.Errorf("only %d bytes of history were kept", retained)
@@ -160,12 +160,12 @@ func TestThrottleIsArmedWhileCompactionLags(t *testing.T) {
 	u, n := &lockUser{T: t, c: c}, c.machines[0].node
 	view := slices.Collect(maps.Values(n.replicas.Serving()))[0].Store().View()
 	defer view.Close()
-	for !n.quota.nearlyFull() {
+	for !n.quota.Status().NearlyFull {
 		u.cycle()
 	}
-	until(t, "the throttle is armed", func() bool { return n.quota.throttle.from.Load() > 0 })
+	until(t, "the throttle is armed", func() bool { return n.quota.Status().Throttling })
 	view.Close()
-	until(t, "the throttle is disarmed", func() bool { return n.quota.throttle.from.Load() == 0 })
+	until(t, "the throttle is disarmed", func() bool { return !n.quota.Status().Throttling })
 	if size := n.router.DBSize(); size < 120000 || size >= 150000 {
 		t.Errorf("the compaction left %d bytes", size)
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"regexp"
 	"strings"
 	"testing"
@@ -26,6 +27,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/member/rollback"
+	"github.com/latchkey-db/latchkey/internal/node/compactor"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -246,12 +248,26 @@ func (acceptingStore) Write(_ context.Context, b contract.Batch) {
 	}
 }
 
+// stuckStore holds two bytes of history, and never finishes a compaction.
+type stuckStore struct{ compactor.Store }
+
+func (stuckStore) DBSize() int64 { return 2 }
+
+func (stuckStore) Reclaimable() int64 { return 2 }
+
+func (stuckStore) Sizes() (retained, current int64) { return 2, 0 }
+
+func (stuckStore) AwaitCompacted(ctx context.Context) (int64, error) {
+	<-ctx.Done()
+	return 0, ctx.Err()
+}
+
 // The API's own checks hide some of the node's, so this test calls the node's store directly.
 func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 	c, key := newCluster(t, 2), []byte("l/1")
 	c.start(c.machines...)
-	running, slow := c.machines[0].node, &throttle{quota: 2, size: func() int64 { return 2 }}
-	n := &Node{member: running.member, cluster: running.cluster, alarmBarrier: running.alarmBarrier, quota: &quotaWatch{throttle: slow}}
+	running := c.machines[0].node
+	n := &Node{member: running.member, cluster: running.cluster, alarmBarrier: running.alarmBarrier, quota: running.quota}
 	expect := func(ctx context.Context, name string, single, grouped error) {
 		for side, want := range map[string]error{"single": single, "grouped": grouped} {
 			t.Run(name+"/"+side, func(t *testing.T) {
@@ -266,9 +282,12 @@ func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	expect(impatient, "open", nil, nil)
-	slow.arm()
+	n.quota = compactor.StartQuota(compactor.QuotaConfig{Store: stuckStore{}, Bytes: 2, Always: true, Log: slog.New(slog.DiscardHandler)})
+	defer n.quota.Close()
+	n.quota.LockCommand()
+	until(t, "the throttle is armed", func() bool { return n.quota.Status().Throttling })
 	expect(impatient, "throttle", context.Canceled, contract.ForThrottle)
-	slow.disarm()
+	n.quota = running.quota
 	n.rollback = rollbackGate{rollback.New(rollback.Config{}), time.Hour}
 	expect(impatient, "rollback", context.Canceled, contract.ForAlarm)
 	n.rollback = rollbackGate{}

@@ -27,6 +27,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
+	"github.com/latchkey-db/latchkey/internal/node/compactor"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
@@ -97,16 +98,16 @@ type Node struct {
 	// quorum for long.
 	server *api.Server
 	// probes are nil before they are served.
-	probes     *probes
-	compaction *compaction
-	quota      *quotaWatch
-	metrics    *metrics
-	vitals     vitals.Monitor
-	tracer     *tracing.Tracer
-	space      *diskspace.Budget
-	verifier   *verifier
-	journal    *journal
-	backups    backups
+	probes    *probes
+	retention *compactor.Retention
+	quota     *compactor.Quota
+	metrics   *metrics
+	vitals    vitals.Monitor
+	tracer    *tracing.Tracer
+	space     *diskspace.Budget
+	verifier  *verifier
+	journal   *journal
+	backups   backups
 	// preconditions are those of recovery.
 	preconditions precondition.Monitor
 	rollback      rollbackGate
@@ -213,12 +214,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 			return n.explain(err)
 		}
 	}
-	if o.Config.CompactionPeriod > 0 || o.Config.CompactionRevisions > 0 {
-		n.compaction = startCompaction(compactionConfig{
-			Store: n.router, Period: o.Config.CompactionPeriod, Revisions: o.Config.CompactionRevisions, Log: o.Log,
-			Leads: func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
-		})
-	}
+	n.startRetention(o.Config)
 	if err := n.dir.ForgetNewSettings(); err != nil {
 		return err
 	}
@@ -281,7 +277,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
-		OnLockTxn: n.quota.lockCommand,
+		OnLockTxn: n.quota.LockCommand,
 	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
@@ -385,11 +381,11 @@ func (n *Node) close() error {
 	n.vitals.Close()
 	n.closeTracing()
 	n.backups.close()
-	if n.compaction != nil {
-		n.compaction.close()
+	if n.retention != nil {
+		n.retention.Close()
 	}
 	if n.quota != nil {
-		n.quota.close()
+		n.quota.Close()
 	}
 	if n.probes != nil {
 		now, cancel := context.WithTimeout(context.Background(), 0)

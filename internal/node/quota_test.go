@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/api"
 )
 
 // etcd's lock recipes are plain writes, which do not start the default compaction.
@@ -19,8 +21,8 @@ func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
 			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
 			check(t, err)
 		}
-		until(t, "history is compacted", func() bool { return !n.quota.nearlyFull() })
-		if peak := n.quota.forecast.peak(); peak != 0 {
+		until(t, "history is compacted", func() bool { return !n.quota.Status().NearlyFull })
+		if peak := n.quota.Status().ProjectedBytes; peak != 0 {
 			t.Errorf("%q: the projected size is %.0f, want 0", retention, peak)
 		}
 	}
@@ -36,7 +38,7 @@ func TestRetentionIsProjected(t *testing.T) {
 		check(t, err)
 		for _, f := range families {
 			if f.GetName() == "latchkey_retention_projected_bytes" {
-				return f.GetMetric()[0].GetGauge().GetValue() > float64(n.quota.quota)
+				return f.GetMetric()[0].GetGauge().GetValue() > float64(api.DefaultQuotaBytes)
 			}
 		}
 		return false

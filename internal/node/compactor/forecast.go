@@ -1,4 +1,4 @@
-package node
+package compactor
 
 import (
 	"math"
@@ -26,7 +26,7 @@ type storeGrowth struct{ seconds, bytes, revisions float64 }
 
 // retentionForecast projects the size at which a retention lets the store peak. Without a retention, it projects 0.
 type retentionForecast struct {
-	// period and revisions are as in compactionConfig.
+	// period and revisions are as in RetentionConfig.
 	period    time.Duration
 	revisions int64
 

@@ -1,4 +1,4 @@
-package node
+package compactor
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func (s *growing) Compact(_ context.Context, r *pb.CompactionRequest) (*pb.Compa
 	return &pb.CompactionResponse{}, nil
 }
 
-func compactions(t *testing.T, c compactionConfig, fail int, d time.Duration) []int64 {
+func compactions(t *testing.T, c RetentionConfig, fail int, d time.Duration) []int64 {
 	t.Helper()
 	s := &growing{start: time.Now(), fail: fail}
 	c.Store = s
@@ -43,26 +43,26 @@ func compactions(t *testing.T, c compactionConfig, fail int, d time.Duration) []
 	if c.Leads == nil {
 		c.Leads = func() bool { return true }
 	}
-	k := startCompaction(c)
+	k := StartRetention(c)
 	time.Sleep(d)
-	k.close()
+	k.Close()
 	return s.compacted
 }
 
 func TestCompactions(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		config compactionConfig
+		config RetentionConfig
 		fail   int
 		run    time.Duration
 		want   []int64
 	}{
-		{"short period", compactionConfig{Period: 10 * time.Minute}, 0, 31 * time.Minute, []int64{1, 601, 1201}},
-		{"long period", compactionConfig{Period: 2 * time.Hour}, 0, 4*time.Hour + time.Minute, []int64{1, 3601, 7201}},
-		{"hardly a period", compactionConfig{Period: 5 * time.Nanosecond}, 0, 2500 * time.Millisecond, []int64{1, 2, 3}},
-		{"failure is tried again", compactionConfig{Period: 10 * time.Minute}, 1, 12 * time.Minute, []int64{61}},
-		{"revisions", compactionConfig{Revisions: 100}, 0, 11 * time.Minute, []int64{151, 451}},
-		{"another node's work", compactionConfig{Revisions: 100, Leads: func() bool { return false }}, 0, time.Hour, nil},
+		{"short period", RetentionConfig{Period: 10 * time.Minute}, 0, 31 * time.Minute, []int64{1, 601, 1201}},
+		{"long period", RetentionConfig{Period: 2 * time.Hour}, 0, 4*time.Hour + time.Minute, []int64{1, 3601, 7201}},
+		{"hardly a period", RetentionConfig{Period: 5 * time.Nanosecond}, 0, 2500 * time.Millisecond, []int64{1, 2, 3}},
+		{"failure is tried again", RetentionConfig{Period: 10 * time.Minute}, 1, 12 * time.Minute, []int64{61}},
+		{"revisions", RetentionConfig{Revisions: 100}, 0, 11 * time.Minute, []int64{151, 451}},
+		{"another node's work", RetentionConfig{Revisions: 100, Leads: func() bool { return false }}, 0, time.Hour, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -92,12 +92,12 @@ func TestPeriodicCompactionKeepsItsWholeRetention(t *testing.T) {
 		for _, leadsAfter := range []time.Duration{0, period * 5 / 2} {
 			synctest.Test(t, func(t *testing.T) {
 				s := &aging{growing: growing{start: time.Now()}}
-				k := startCompaction(compactionConfig{
+				k := StartRetention(RetentionConfig{
 					Store: s, Period: period, Log: slog.New(slog.DiscardHandler),
 					Leads: func() bool { return time.Since(s.start) >= leadsAfter },
 				})
 				time.Sleep(6 * period)
-				k.close()
+				k.Close()
 				if len(s.ages) == 0 || slices.Min(s.ages) < period || slices.Max(s.ages) > period+period/compactionSamples {
 					t.Errorf("with a retention of %v and leadership after %v, compactions kept %v", period, leadsAfter, s.ages)
 				}

@@ -1,4 +1,4 @@
-package node
+package compactor
 
 import (
 	"bytes"
@@ -42,10 +42,13 @@ func (t *throttle) admit(ctx context.Context, mode contract.Mode, request proto.
 	if d == 0 {
 		return nil
 	}
-	if err := mode.MayWait(contract.ForThrottle); err != nil || timing.Sleep(ctx, d) {
+	if err := mode.MayWait(contract.ForThrottle); err != nil {
 		return err
 	}
-	return context.Cause(ctx)
+	if !timing.Sleep(ctx, d) {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // delay is proportional to the excess size for a command that creates a queue entry. Releases and renewals never wait.

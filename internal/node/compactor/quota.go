@@ -1,0 +1,194 @@
+package compactor
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/mvcc"
+)
+
+const (
+	// quotaInterval is the time between two checks of the quota. Lock commands trigger checks in between.
+	quotaInterval = time.Second
+	// quotaWarningInterval is the shortest time between two warnings.
+	quotaWarningInterval = 10 * time.Minute
+	// History is compacted only while it takes at least 1/minHistoryShare of the quota. A store that is
+	// full of current keys thus keeps some history for its watchers.
+	minHistoryShare = 20
+	// A compaction takes one in compactionParts of the revisions, which spreads the work evenly over time.
+	compactionParts = 16
+)
+
+// Store is the part of the router that Quota uses.
+type Store interface {
+	Revision() int64
+	DBSize() int64
+	Sizes() (retained, current int64)
+	Reclaimable() int64
+	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)
+	AwaitCompacted(ctx context.Context) (int64, error)
+}
+
+// QuotaConfig configures a Quota.
+type QuotaConfig struct {
+	Store Store
+	// Bytes is the quota; negative means none.
+	Bytes int64
+	// Always is --compact-near-quota.
+	Always bool
+	// Configured says that the operator has set a compaction flag, which turns off the default compaction.
+	Configured bool
+	// AllowsDefault reports whether the cluster allows the default compaction. Old clusters do not.
+	AllowsDefault func() bool
+	// Period and Revisions are as in RetentionConfig, or 0 without a retention.
+	Period    time.Duration
+	Revisions int64
+	Log       *slog.Logger
+}
+
+// Quota warns when the store reaches 75% of its quota. Users of the lock API do not expect to manage
+// history, so by default it also compacts once that API has been used at this node. With --compact-near-quota, it always does.
+type Quota struct {
+	c        QuotaConfig
+	throttle *throttle
+	forecast retentionForecast
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	// locksUsed is set by the first lock command. wake, of capacity 1, requests a check.
+	locksUsed atomic.Bool
+	wake      chan struct{}
+
+	// warned is the time of the last warning. It belongs to run.
+	warned time.Time
+}
+
+// StartQuota starts watching the quota. The caller must call Close.
+func StartQuota(c QuotaConfig) *Quota {
+	ctx, stop := context.WithCancel(context.Background())
+	w := &Quota{c: c, throttle: &throttle{quota: c.Bytes, size: c.Store.DBSize}, wake: make(chan struct{}, 1), stop: stop}
+	if !c.Always {
+		w.forecast.period, w.forecast.revisions = c.Period, c.Revisions
+		if c.Configured && c.Bytes > 0 {
+			c.Log.Warn("the compaction flags turn off compaction near the quota, so history can fill the store and stop all grants; "+
+				"add --compact-near-quota, or size the quota for the retention", slog.Int64("quota_bytes", c.Bytes))
+		}
+	}
+	w.running.Go(func() { w.run(ctx) })
+	return w
+}
+
+// Close stops the checks and waits for them. It is idempotent.
+func (w *Quota) Close() {
+	w.stop()
+	w.running.Wait()
+}
+
+// QuotaStatus is the current state of a Quota.
+type QuotaStatus struct {
+	// NearlyFull says that the store has reached 75% of its quota.
+	NearlyFull bool
+	// Throttling says that a compaction is running, and that acquires are delayed if they outrun it.
+	Throttling bool
+	// ProjectedBytes is the size at which the retention lets the store peak. It is 0 without a retention or with Always.
+	ProjectedBytes float64
+}
+
+// Status returns the current state.
+func (w *Quota) Status() QuotaStatus {
+	return QuotaStatus{NearlyFull: w.nearlyFull(), Throttling: w.throttle.from.Load() > 0, ProjectedBytes: w.forecast.peak()}
+}
+
+// Admit delays an acquire while writers outrun the compaction. Other requests pass at once.
+func (w *Quota) Admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+	return w.throttle.admit(ctx, mode, request)
+}
+
+// mayCompact reports whether compaction near the quota is on.
+func (w *Quota) mayCompact() bool {
+	return w.c.Always || !w.c.Configured && w.locksUsed.Load() && w.c.AllowsDefault()
+}
+
+func (w *Quota) nearlyFull() bool { return w.c.Bytes > 0 && w.c.Store.DBSize() >= w.c.Bytes/4*3 }
+
+// LockCommand records a use of the lock API, or a transaction that counts as one (see package locktxn).
+func (w *Quota) LockCommand() {
+	w.locksUsed.Store(true)
+	if w.nearlyFull() {
+		select {
+		case w.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// run checks the quota until ctx ends.
+func (w *Quota) run(ctx context.Context) {
+	for {
+		select {
+		case <-w.wake:
+		case <-time.After(quotaInterval):
+		case <-ctx.Done():
+			return
+		}
+		if w.forecast.enabled() {
+			retained, current := w.c.Store.Sizes()
+			w.forecast.observe(storeSample{at: time.Now(), retained: retained, current: current, revision: w.c.Store.Revision()})
+		}
+		if err := w.check(ctx); err != nil && ctx.Err() == nil {
+			w.c.Log.Warn("compaction near the quota failed; retrying", slog.Any("error", err))
+			timing.Sleep(ctx, quotaInterval)
+		}
+	}
+}
+
+// check compacts the oldest revisions until the store is below the threshold. Each further compaction takes twice the
+// share, up to half.
+func (w *Quota) check(ctx context.Context) error {
+	for parts := int64(compactionParts); w.nearlyFull(); parts = max(parts/2, 2) {
+		retained, current := w.c.Store.Sizes()
+		if time.Since(w.warned) >= quotaWarningInterval {
+			w.warned = time.Now()
+			w.c.Log.Warn("the store has reached 75% of its quota; writes fail at 100% unless history is compacted or --quota-backend-bytes is raised",
+				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.c.Bytes))
+		}
+		if !w.mayCompact() || w.c.Store.Reclaimable() < w.c.Bytes/minHistoryShare {
+			break
+		}
+		w.throttle.arm()
+		// Another node's compaction may be about to free enough.
+		compacted, err := w.c.Store.AwaitCompacted(ctx)
+		if err != nil {
+			return err
+		}
+		revisions := w.c.Store.Revision() - compacted
+		if revisions < 2 || !w.nearlyFull() {
+			break
+		}
+		rev := compacted + max(revisions/parts, 1)
+		// A physical compaction would wait for shards without a leader too.
+		switch _, err := w.c.Store.Compact(ctx, &pb.CompactionRequest{Revision: rev}); {
+		case errors.Is(err, mvcc.ErrCompacted):
+			return nil
+		case err != nil:
+			return err
+		}
+		if _, err := w.c.Store.AwaitCompacted(ctx); err != nil {
+			return err
+		}
+		w.c.Log.Info("compacted older history to stay within the quota",
+			slog.Int64("revision", rev), slog.Int64("size_bytes", w.c.Store.DBSize()))
+	}
+	w.throttle.disarm()
+	return nil
+}
