@@ -10,13 +10,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup/schedule"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 )
 
 // findTimeout bounds an empty node's search for backups.
@@ -69,12 +69,9 @@ func (n *Node) startBackups(c config.Backup) {
 		Write:       n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
 	})
 	n.backups.scheduler = s
-	n.metrics.registry.MustRegister(
-		ownGauge("backup_age_seconds", "Age of the newest verified backup that this node has seen; +Inf if none.", s.Age),
-		ownGauge("backup_interval_seconds", "The value of --backup-interval.", c.Interval.Seconds),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_backup_failures_total", Help: "Failed attempts to take or prune scheduled backups."},
-			func() float64 { return float64(s.Failures()) }),
-	)
+	n.metrics.Gauge("backup_age_seconds", "Age of the newest verified backup that this node has seen; +Inf if none.", s.Age)
+	n.metrics.Gauge("backup_interval_seconds", "The value of --backup-interval.", c.Interval.Seconds)
+	n.metrics.Counter("backup_failures_total", "Failed attempts to take or prune scheduled backups.", func() float64 { return float64(s.Failures()) })
 }
 
 // writeBackup refuses data that may be stale or corrupt, because it would displace a good backup.
@@ -86,4 +83,15 @@ func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 		return fmt.Errorf("check for a rollback: %w", err)
 	}
 	return n.router.WriteCurrentSnapshot(ctx, w)
+}
+
+// findBackups is backups.find that also updates the reason of an empty node.
+func (n *Node) findBackups(ctx context.Context) (bootstrap.Backups, error) {
+	found, err := n.backups.find(ctx)
+	from, to := metrics.WaitBackups, metrics.WaitJoin
+	if err != nil || found != (bootstrap.Backups{}) {
+		from, to = to, from
+	}
+	n.metrics.Waiting.Replace(from, to)
+	return found, err
 }

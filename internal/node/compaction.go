@@ -25,7 +25,7 @@ func (n *Node) watchQuota(c *config.Config) {
 		AllowsDefault: func() bool { return n.cluster.State().Cluster.Created != 0 },
 		Period:        c.CompactionPeriod, Revisions: c.CompactionRevisions, Log: n.log,
 	})
-	n.metrics.registry.MustRegister(ownGauge("retention_projected_bytes",
+	n.metrics.Gauge("retention_projected_bytes",
 		"Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",
-		func() float64 { return n.quota.Status().ProjectedBytes }))
+		func() float64 { return n.quota.Status().ProjectedBytes })
 }

@@ -120,26 +120,3 @@ func (n *Node) defragment(ctx context.Context) error {
 func (n *Node) defragmentSize() uint64 {
 	return min(n.stateGate.stored(), uint64(n.router.LocalSize()))
 }
-
-// measureDisk exports the sizes on disk.
-func (n *Node) measureDisk() {
-	n.metrics.registry.MustRegister(
-		ownGauge("disk_raft_log_bytes", "Size of the Raft logs on disk.",
-			func() float64 { return float64(n.member.DataHost.LogBytes() + n.member.SystemHost.LogBytes()) }),
-		ownGauge("disk_state_bytes", "Size of the state store on disk.",
-			func() float64 { return float64(n.state.Metrics().DiskSpaceUsage()) }),
-		ownGauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
-			func() float64 { return float64(n.space.Temporary()) }),
-		ownGauge("disk_space_level", "0 with enough free disk space, 1 below the reserve, 2 below half of it.",
-			func() float64 { return float64(min(n.space.Level(), diskspace.Full)) }),
-		ownGauge("shards_out_of_space", "Shards that reject puts and lease grants because they have no quorum with enough disk space.",
-			func() float64 {
-				shards, _ := n.router.OutOfSpace()
-				return float64(len(shards))
-			}),
-		ownGauge("disk_snapshot_needed_bytes", "Free space that a deferred Raft snapshot needs; 0 if none is deferred.",
-			func() float64 {
-				return float64(max(n.member.DataHost.NeededBytes(), n.member.SystemHost.NeededBytes()))
-			}),
-	)
-}

@@ -4,33 +4,10 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/pem"
-	"math"
 	"os"
 	"slices"
-	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
-
-// expiryMetrics exports when the node's certificates expire. A pointer is nil if its port has no TLS.
-type expiryMetrics struct {
-	client, peer atomic.Pointer[certificates]
-}
-
-func (e *expiryMetrics) register(r *prometheus.Registry) {
-	for port, certs := range map[string]*atomic.Pointer[certificates]{"client": &e.client, "peer": &e.peer} {
-		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Namespace: "latchkey", Name: "certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"certificate": port},
-			Help: "Unix time of the first expiry among a port's certificates, their chains and its trusted CAs, or +Inf without TLS.",
-		}, func() float64 {
-			if c := certs.Load(); c != nil {
-				return float64(c.newest().expires.Unix())
-			}
-			return math.Inf(1)
-		}))
-	}
-}
 
 // firstExpiry returns the first expiry among the presented chains, which must not be empty, and the trusted CAs.
 // Any CA may have signed a caller's certificate, so it omits only renewed CAs and the leftovers of a rotation.

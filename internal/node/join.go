@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -56,7 +57,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 	if err := checkJoinable(c); err != nil {
 		return datadir.Identity{}, err
 	}
-	n.metrics.waiting.set(waitJoin)
+	n.metrics.Waiting.Set(metrics.WaitJoin)
 	if err := n.openTLS(o); err != nil {
 		return datadir.Identity{}, err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.
@@ -82,23 +81,12 @@ func (m maintenance) OwnKey() []byte {
 func (m maintenance) Status() contract.NodeStatus {
 	var status contract.NodeStatus
 	status.DBSize, status.DBSizeInUse = m.node.router.Sizes()
-	for _, r := range ownReplicas(m.node.replicas) {
+	for _, r := range control.OwnReplicas(m.node.replicas) {
 		// The applied index first, which the committed one is then not below.
 		status.RaftAppliedIndex += r.Applied()
 		status.RaftIndex += r.Committed()
 	}
 	return status
-}
-
-// ownReplicas returns the data replicas that serve or are withdrawn.
-func ownReplicas(local control.Replicas) (own []*raft.Replica) {
-	layout := local.Layout()
-	for id, d := range local.Running() {
-		if layout.Shards[id] != nil || layout.Withdrawn[id] {
-			own = append(own, d.Replica())
-		}
-	}
-	return own
 }
 
 // MoveLeader has a node lead the system shard, and the data shards that this one leads.

@@ -60,8 +60,8 @@ func (n *Node) openHosts(*Options) error {
 	if err := n.member.Open(n.mesh); err != nil {
 		return err
 	}
-	n.metrics.registry.MustRegister(ownGauge("peer_detours", "Peers that this node reaches through other members because the direct link is down.",
-		func() float64 { return float64(n.member.Detours()) }))
+	n.metrics.Gauge("peer_detours", "Peers that this node reaches through other members because the direct link is down.",
+		func() float64 { return float64(n.member.Detours()) })
 	return n.dir.Finish()
 }
 
@@ -110,7 +110,7 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 		return err
 	}
 	n.verifier.start(o.Config)
-	n.followers.Go(func() { n.shareLockMetrics(ctx) })
+	n.followers.Go(func() { n.metrics.ShareLocks(ctx, n.member) })
 	n.followers.Go(func() { n.watchForTwins(ctx) })
 	if err := n.member.Run(ctx); err != nil {
 		return err

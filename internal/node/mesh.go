@@ -35,7 +35,7 @@ func (n *Node) openMesh(o *Options) error {
 		Called:    func(c peer.Caller) { n.guard.Called(c) },
 		TLS:       secure.dialing,
 		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
-		Traffic:   newTraffic(n.metrics.registry),
+		Traffic:   n.metrics.Traffic(),
 		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
 	}
 	n.guard = n.newGuard(o.Config, cfg)

@@ -143,7 +143,7 @@ func (n *measuredNode) values() map[string]float64 {
 // observations.
 func measured(t *testing.T, n *Node) map[string]float64 {
 	t.Helper()
-	families, err := n.metrics.registry.Gather()
+	families, err := n.metrics.Registry.Gather()
 	check(t, err)
 	sums := make(map[string]float64)
 	for _, f := range families {

@@ -30,6 +30,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/compactor"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -71,8 +72,9 @@ type Node struct {
 	// peerListeners are where other nodes come in. The mesh closes them once there is one.
 	peerListeners []listener
 	// tls is what secure listeners serve with, nil where there is none.
-	tls *tls.Config
-	dir *datadir.Dir
+	tls         *tls.Config
+	clientCerts *certificates
+	dir         *datadir.Dir
 	// auto says that the node has --initial-cluster-state=auto.
 	auto bool
 	// repairs is nil without --auto-repair. lateRepair is set if the node starts with its data although it is marked as damaged.
@@ -101,7 +103,7 @@ type Node struct {
 	probes    *probes
 	retention *compactor.Retention
 	quota     *compactor.Quota
-	metrics   *metrics
+	metrics   *metrics.Metrics
 	vitals    vitals.Monitor
 	tracer    *tracing.Tracer
 	space     *diskspace.Budget
@@ -154,7 +156,7 @@ func Start(o Options) (*Node, error) {
 // startOnce starts a node under one identity. again says that it has closed the node, whose directory now has another.
 func startOnce(o Options) (n *Node, again bool, err error) {
 	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
-	n.metrics, n.auto = newMetrics(), o.Config.ClusterState == config.AutoCluster
+	n.metrics, n.auto = metrics.New(), o.Config.ClusterState == config.AutoCluster
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp, o.Fatal = giveUp, n.markingFatal(o.Fatal)
 	started := make(chan struct{})
@@ -204,11 +206,11 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	server := func(o *Options) error { return n.openServer(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		n.waitsFor(waitRepair), dir, // or joinCluster sets another reason
-		n.waitsFor(waitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
-		n.waitsFor(waitJoin), guard,
-		n.waitsFor(waitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,
-		n.waitsFor(waitQuorum), shards, verify, server, others,
+		n.waitsFor(metrics.WaitRepair), dir, // or joinCluster sets another reason
+		n.waitsFor(metrics.WaitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
+		n.waitsFor(metrics.WaitJoin), guard,
+		n.waitsFor(metrics.WaitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,
+		n.waitsFor(metrics.WaitQuorum), shards, verify, server, others,
 	} {
 		if err := step(&o); err != nil {
 			return n.explain(err)
@@ -241,17 +243,11 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	c := o.Config
 	n.member.StartRouter()
 	n.router = n.member.Router
-	if err := n.metrics.follow(n.cluster, n.replicas); err != nil {
+	if err := n.metrics.FollowMember(n.member, n.mesh.Reached); err != nil {
 		return err
 	}
-	n.metrics.followLatencies(n.member.Placement.DiskSlow, n.member.Placement.LinksSlow)
-	if err := n.metrics.know(n.member.Roster, n.mesh.Reached); err != nil {
-		return err
-	}
-	n.measureDisk()
-	n.measureFreeSpace()
+	n.metrics.FollowDisk(n.member, n.state, n.space)
 	n.measureRepairs()
-	n.measureAlarms()
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
@@ -261,27 +257,27 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
 		Usage: n.member.Usage,
 	})
-	if err := n.metrics.registry.Register(n.admin); err != nil {
+	if err := n.metrics.Registry.Register(n.admin); err != nil {
 		return fmt.Errorf("register shard metrics: %w", err)
 	}
-	if err := n.metrics.registry.Register(n.member.Tenants); err != nil {
+	if err := n.metrics.Registry.Register(n.member.Tenants); err != nil {
 		return fmt.Errorf("register quota metrics: %w", err)
 	}
 	n.server, err = api.NewServer(n.withTracing(api.Config{
 		Mounts: []mount.Service{n.admin}, Leaders: n.router, ShardOfLease: n.router.ShardOfLease, ShardOfKey: n.router.ShardOfKey, Leaderless: n.router.Leaderless,
 		Backend: n.backend(c.StrictReconfigCheck), Peers: n.member.LockPeers(), Tokens: n.member.Tokens(), BcryptCost: c.BcryptCost, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		TokensPending: n.member.TokensPending, DisableGateway: !c.EnableGateway, AllowedOrigins: c.CORS, AllowedHosts: c.HostWhitelist,
-		Log: o.Log, Metrics: n.metrics.registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
+		Log: o.Log, Metrics: n.metrics.Registry, Budgets: n.member.Budgets, Delivery: n.member.Delivery, ShardsOfRange: n.router.ShardsOfRange,
 		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MaxConcurrentStreams: c.MaxConcurrentStreams,
 		QuotaBytes: c.QuotaBytes, Tenants: n.member.Tenants, Usage: n.member.Usage.Writes, ElectionTimeout: c.ElectionTimeout, RequestTimeout: requestTimeout(c),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: n.metrics.locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
+		LockMetrics: n.metrics.Locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
 		OnLockTxn: n.quota.LockCommand,
 	}))
 	if err == nil {
-		n.member.Answer(n.server.Waits, n.metrics.locks.Receive)
-		n.vitals.Start(n.metrics.registry)
+		n.member.Answer(n.server.Waits, n.metrics.Locks.Receive)
+		n.vitals.Start(n.metrics.Registry)
 	}
 	return err
 }
@@ -295,7 +291,7 @@ func (n *Node) serve() error {
 		return err
 	}
 	n.serving = true
-	n.metrics.waiting.set(notWaiting)
+	n.metrics.Waiting.Set(metrics.NotWaiting)
 	var serving sync.WaitGroup
 	for _, l := range n.listeners {
 		if l.traffic == api.MetricsTraffic {
@@ -431,4 +427,12 @@ func (n *Node) close() error {
 		errs = append(errs, n.dir.Close())
 	}
 	return errors.Join(errs...)
+}
+
+// waitsFor returns a step of the start that sets the reason for the following steps.
+func (n *Node) waitsFor(r metrics.Reason) func(*Options) error {
+	return func(*Options) error {
+		n.metrics.Waiting.Set(r)
+		return nil
+	}
 }

@@ -13,7 +13,8 @@ import (
 
 // peerTLS holds the TLS configurations of peer connections.
 type peerTLS struct {
-	// serving is nil if no peer listener uses TLS.
+	// certs and serving are nil if no peer listener uses TLS.
+	certs   *certificates
 	serving *tls.Config
 	// dialing is peer.Config.TLS.
 	dialing func() (*tls.Config, error)
@@ -43,8 +44,8 @@ func (n *Node) openPeerTLS(o *Options) (peerTLS, error) {
 	if err != nil {
 		return peerTLS{}, fmt.Errorf("load peer certificates: %w", err)
 	}
-	n.metrics.expiry.peer.Store(certs)
-	return peerTLS{serving: serving, dialing: func() (*tls.Config, error) { return certs.newest().dialing.Clone(), nil }}, nil
+	n.metrics.PeerExpiry.Follow(certs.expires)
+	return peerTLS{certs: certs, serving: serving, dialing: func() (*tls.Config, error) { return certs.newest().dialing.Clone(), nil }}, nil
 }
 
 func (n *Node) servesPeerTLS() bool {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 )
 
 // The key becomes usable without a new size or time, as it does after a chmod.
@@ -48,7 +49,7 @@ func TestGarbageAuthorityIsNotLoaded(t *testing.T) {
 // peerTLSOf loads peer certificates as a node with an https peer URL does.
 func peerTLSOf(t *testing.T, settings config.TLS) (*Node, peerTLS) {
 	t.Helper()
-	n := &Node{metrics: newMetrics(), peerListeners: []listener{{secure: true}}}
+	n := &Node{metrics: metrics.New(), peerListeners: []listener{{secure: true}}}
 	secure, err := n.openPeerTLS(&Options{Config: &config.Config{PeerTLS: settings}, Log: slog.New(slog.DiscardHandler)})
 	check(t, err)
 	return n, secure
@@ -90,7 +91,7 @@ func TestPeerAuthorityIsReloaded(t *testing.T) {
 // expiries returns the expiry metric by its label.
 func expiries(t *testing.T, n *Node) map[string]float64 {
 	t.Helper()
-	families, err := n.metrics.registry.Gather()
+	families, err := n.metrics.Registry.Gather()
 	check(t, err)
 	all := make(map[string]float64)
 	for _, family := range families {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
@@ -28,7 +29,7 @@ func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
 	watch := func(interval time.Duration, probe func(context.Context) precondition.Results) {
 		n.followers.Go(func() { n.preconditions.Watch(ctx, n.log, interval, probe) })
 	}
-	n.metrics.registry.MustRegister(&n.preconditions)
+	n.metrics.Registry.MustRegister(&n.preconditions)
 	n.measureSettings(c)
 	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.keyring, len(n.cluster.State().Nodes)))
 	if n.auto {
@@ -78,12 +79,12 @@ func (n *Node) probeRepair(o *Options) error {
 // measureSettings exports the settings on which all nodes must agree.
 func (n *Node) measureSettings(c *config.Config) {
 	export := func(setting string, value func() float64) {
-		n.metrics.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		n.metrics.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: string(vitals.RecoverySetting), Help: "A setting that recovery requires to be equal on all nodes.", ConstLabels: prometheus.Labels{"setting": setting},
 		}, value))
 	}
 	for setting, on := range map[string]bool{vitals.AutoJoin: n.auto, vitals.Backups: c.Backup.To != nil, vitals.AutoRestore: c.Backup.AutoRestore} {
-		export(setting, func() float64 { return oneIf(on) })
+		export(setting, func() float64 { return metrics.OneIf(on) })
 	}
 	if c.Backup.AutoRestore {
 		listed := firstNodes(c)

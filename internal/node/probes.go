@@ -29,7 +29,7 @@ func (n *Node) openProbes(*Options) error {
 	if n.probes != nil {
 		return nil
 	}
-	starting, err := api.Starting(n.metrics.registry, n.log)
+	starting, err := api.Starting(n.metrics.Registry, n.log)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func TestRetentionIsProjected(t *testing.T) {
 	u, n := &lockUser{T: t, c: c}, c.machines[0].node
 	until(t, "the projected size exceeds the quota", func() bool {
 		u.cycle()
-		families, err := n.metrics.registry.Gather()
+		families, err := n.metrics.Registry.Gather()
 		check(t, err)
 		for _, f := range families {
 			if f.GetName() == "latchkey_retention_projected_bytes" {

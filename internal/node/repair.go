@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
@@ -159,14 +158,8 @@ func (n *Node) newRepairRequest(o *Options, secure peerTLS) *repair.Request {
 
 func (n *Node) measureRepairs() {
 	repairs := cmp.Or(n.repairs, new(datadir.Repairs))
-	n.metrics.registry.MustRegister(
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_repairs_total", Help: "Automatic repairs of this data directory."},
-			func() float64 { return float64(repairs.Total()) }),
-		ownGauge("repair_pending", "1 if the node runs with damaged data because no member has admitted its repair.", func() float64 {
-			if repairs.Damage() != nil {
-				return 1
-			}
-			return 0
-		}),
-		ownGauge("repairs_recent", "Automatic repairs in the last 24 hours.", func() float64 { return float64(repairs.Recent()) }))
+	n.metrics.Counter("repairs_total", "Automatic repairs of this data directory.", func() float64 { return float64(repairs.Total()) })
+	n.metrics.Flag("repair_pending", "1 if the node runs with damaged data because no member has admitted its repair.",
+		func() bool { return repairs.Damage() != nil })
+	n.metrics.Gauge("repairs_recent", "Automatic repairs in the last 24 hours.", func() float64 { return float64(repairs.Recent()) })
 }

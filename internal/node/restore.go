@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -14,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup/restore"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/system"
@@ -185,4 +187,21 @@ func (n *Node) firstRevision() func() int64 {
 		}
 		return rev
 	}
+}
+
+// measureRestore exports the age of an automatic restore. It must run before openHosts completes the directory.
+func (n *Node) measureRestore(*Options) error {
+	if id := n.dir.Identity(); id.Restore != nil && !id.Whole && restoration.PlanOf(id) != nil {
+		if err := n.dir.SetAutoRestored(time.Now()); err != nil {
+			return err
+		}
+	}
+	at, restored := n.dir.AutoRestored()
+	n.metrics.Gauge("auto_restore_age_seconds", "Time since this data directory was restored automatically; +Inf if never.", func() float64 {
+		if !restored {
+			return math.Inf(1)
+		}
+		return max(time.Since(at).Seconds(), 0)
+	})
+	return nil
 }

@@ -74,6 +74,5 @@ func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
 	})
 	n.rollback = rollbackGate{g, timeout}
 	n.followers.Go(func() { g.Run(ctx) })
-	n.metrics.registry.MustRegister(ownGauge("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.",
-		func() float64 { return oneIf(g.Detected()) }))
+	n.metrics.Flag("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.", g.Detected)
 }

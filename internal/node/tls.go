@@ -40,7 +40,8 @@ func (n *Node) openTLS(o *Options) error {
 		if n.tls, err = certs.serving(); err != nil {
 			return err
 		}
-		n.metrics.expiry.client.Store(certs)
+		n.clientCerts = certs
+		n.metrics.ClientExpiry.Follow(certs.expires)
 		return nil
 	}
 	return nil
@@ -141,6 +142,9 @@ func (c *certificates) newest() *loaded {
 	c.log.Info("reloaded certificates", slog.String("cert_file", c.info.CertFile), slog.Time("expires", next.expires))
 	return c.current
 }
+
+// expires returns the first expiry among the current files.
+func (c *certificates) expires() time.Time { return c.newest().expires }
 
 // read loads the files.
 func (c *certificates) read() (*loaded, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 )
 
 // Severity says what a finding means for a start.
@@ -41,7 +42,7 @@ type validation struct {
 func Validate(c *config.Config) []Finding {
 	v := &validation{config: c}
 	log := slog.New(warningHandler{validation: v})
-	v.node, v.options = &Node{log: log, metrics: newMetrics()}, &Options{Config: c, Log: log}
+	v.node, v.options = &Node{log: log, metrics: metrics.New()}, &Options{Config: c, Log: log}
 	for _, err := range c.Problems {
 		v.add(SeverityError, err)
 	}

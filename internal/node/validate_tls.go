@@ -35,7 +35,7 @@ func (v *validation) checkClientTLS() {
 		v.add(SeverityError, err)
 		return
 	}
-	certs := n.metrics.expiry.client.Load()
+	certs := n.clientCerts
 	v.checkExpiry("client", certs.current.expires)
 	v.checkCertificate(c.ClientTLS.CertFile, &certs.current.serving.Certificates[0], x509.ExtKeyUsageServerAuth, c.AdvertiseClientURLs)
 }
@@ -53,7 +53,7 @@ func (v *validation) checkPeerTLS(checksAddresses bool) {
 		return
 	}
 	n.sayUncheckedAddresses(t, checksAddresses)
-	certs := n.metrics.expiry.peer.Load()
+	certs := secure.certs
 	if certs == nil {
 		if _, err := secure.dialing(); err != nil {
 			v.warn("the node could not connect to a peer with TLS: %w", err)

@@ -184,7 +184,7 @@ func clocks(s *source) []string {
 
 // wallFiles may read the time of day: for the first revision after a restore, the expiry of signed
 // tokens and certificates, the age of backups and restores, the times shown to lock holders, and cron ticks.
-var wallFiles = []string{"internal/backup/restore/clock.go", "auth/signed.go", "lock/expiry.go", "client/line.go", "internal/node/expiry.go", "internal/node/datadir/restored.go", "placement/internal/health/expiry.go", "internal/backup/store/catalog.go", "adapters/gocronlock/schedule.go"}
+var wallFiles = []string{"internal/backup/restore/clock.go", "auth/signed.go", "lock/expiry.go", "client/line.go", "internal/node/expiry.go", "internal/node/metrics/expiry.go", "internal/node/datadir/restored.go", "placement/internal/health/expiry.go", "internal/backup/store/catalog.go", "adapters/gocronlock/schedule.go"}
 
 // wallNames are methods of time.Time whose results hold no monotonic reading, wallMakers
 // functions of package time that return such times.

@@ -1,4 +1,4 @@
-package node
+package metrics
 
 import (
 	"fmt"
@@ -10,15 +10,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member"
 )
 
-// know registers what a node knows without being told: its files, and the cluster's nodes.
-// reached reports whether calls to another node are carried now.
-func (m *metrics) know(members *member.Roster, reached func(node uint64) bool) error {
+// followKnown registers the metrics of file descriptors and peers.
+func (m *Metrics) followKnown(members *member.Roster, reached func(node uint64) bool) error {
 	for _, c := range []prometheus.Collector{
 		openFiles("used", "Open file descriptors of this process.", runtime.FDUsage),
 		openFiles("limit", "File descriptor limit of this process.", runtime.FDLimit),
 		knownPeers{members, reached},
 	} {
-		if err := m.registry.Register(c); err != nil {
+		if err := m.Registry.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}
 	}
@@ -31,19 +30,19 @@ var (
 	activeDesc = prometheus.NewDesc("etcd_network_active_peers", "Whether a peer is reachable: 1 or 0.", peerLabels, nil)
 )
 
-// knownPeers tells of the nodes that are members now.
+// knownPeers exports the current members.
 type knownPeers struct {
 	members *member.Roster
 	reached func(node uint64) bool
 }
 
-// Describe names the metrics.
+// Describe implements prometheus.Collector.
 func (knownPeers) Describe(to chan<- *prometheus.Desc) {
 	to <- knownDesc
 	to <- activeDesc
 }
 
-// Collect tells their values.
+// Collect implements prometheus.Collector.
 func (k knownPeers) Collect(to chan<- prometheus.Metric) {
 	self := strconv.FormatUint(k.members.Self(), 16)
 	for _, id := range k.members.Nodes() {
@@ -60,7 +59,7 @@ func (k knownPeers) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// openFiles is a gauge of file descriptors, 0 where the system does not tell.
+// openFiles is a gauge of file descriptors. It is 0 if the operating system does not report them.
 func openFiles(name, help string, count func() (uint64, error)) prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "os", Subsystem: "fd", Name: name, Help: help}, func() float64 {
 		n, err := count()

@@ -1,4 +1,4 @@
-package node
+package metrics
 
 import (
 	"strconv"
@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
-// traffic measures what passes between this node and another.
+// traffic measures the traffic with one peer.
 type traffic struct {
 	sent, received, failures prometheus.Counter
 	roundTrips               prometheus.Observer
@@ -18,13 +18,12 @@ type traffic struct {
 
 var _ peer.Traffic = traffic{}
 
-// newTraffic returns what measures the traffic with each node, under etcd's names, labels
-// and buckets.
-func newTraffic(registry *prometheus.Registry) func(node uint64) peer.Traffic {
+// Traffic registers the metrics of peer traffic, and returns peer.Config.Traffic. Call it only once.
+func (m *Metrics) Traffic() func(node uint64) peer.Traffic {
 	counter := func(name, label, help string) *prometheus.CounterVec {
 		c := prometheus.NewCounterVec(
 			prometheus.CounterOpts{Namespace: "etcd", Subsystem: "network", Name: name, Help: help}, []string{label})
-		registry.MustRegister(c)
+		m.Registry.MustRegister(c)
 		return c
 	}
 	sent := counter("peer_sent_bytes_total", "To", "Bytes sent to peers.")
@@ -38,7 +37,7 @@ func newTraffic(registry *prometheus.Registry) func(node uint64) peer.Traffic {
 		Namespace: "latchkey", Subsystem: "peer", Name: "connect_failing",
 		Help: "1 if new connections to the peer fail although an existing one works.",
 	}, []string{"To"})
-	registry.MustRegister(roundTrips, connectFailing)
+	m.Registry.MustRegister(roundTrips, connectFailing)
 	return func(node uint64) peer.Traffic {
 		name := strconv.FormatUint(node, 16)
 		return traffic{
@@ -66,5 +65,5 @@ func (t traffic) ConnectFailing(failing bool) {
 	}
 }
 
-// RoundTrip measures the answer to a ping.
+// RoundTrip measures the round trip of a ping.
 func (t traffic) RoundTrip(took time.Duration) { t.roundTrips.Observe(took.Seconds()) }
