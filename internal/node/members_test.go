@@ -28,7 +28,9 @@ func someSplits() []string {
 }
 
 // changes returns how a node changes the members, as its API does.
-func (n *Node) changes() clusterService { return clusterService{n.member.Service(true), n} }
+func (n *Node) changes() clusterService {
+	return clusterService{Service: n.member.Service(true), node: n}
+}
 
 // service returns the changes of a node that runs.
 func (c *cluster) service() clusterService {
