@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -98,7 +99,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 	for {
 		users, err := s.users.ConfirmUsers(ctx)
 		if err != nil {
-			return nil, toStatus(err)
+			return nil, apierr.Status(err)
 		}
 		revision, err := s.passwords.verify(ctx, users, r.GetName(), r.GetPassword())
 		if err != nil {
@@ -106,15 +107,15 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 				s.log.LogAttrs(ctx, slog.LevelWarn, "authentication failed",
 					slog.String("user", r.GetName()), slog.Any("error", err))
 			}
-			return nil, toStatus(err)
+			return nil, apierr.Status(err)
 		}
 		token, err := s.tokens.Issue(ctx, r.GetName(), revision, s.timedLogin)
 		if err != nil {
-			return nil, toStatus(err)
+			return nil, apierr.Status(err)
 		}
 		now, err := s.users.Users(ctx)
 		if err != nil {
-			return nil, toStatus(err)
+			return nil, apierr.Status(err)
 		}
 		if now.Revision == revision {
 			return &pb.AuthenticateResponse{Header: s.headers.current(), Token: token}, nil
@@ -126,7 +127,7 @@ func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateReques
 func (s *authService) hash(ctx context.Context, password string) (string, error) {
 	// These checks are in etcd's order. They come first so that an unauthorized caller costs no hash.
 	if err := auth.CheckPassword(password); err != nil {
-		return "", toStatus(err)
+		return "", apierr.Status(err)
 	}
 	if err := s.gate.require(ctx, needRoot); err != nil {
 		return "", err
@@ -136,7 +137,7 @@ func (s *authService) hash(ctx context.Context, password string) (string, error)
 		hash, err = auth.Hash(password, s.cost)
 		return err
 	})
-	return hash, toStatus(err)
+	return hash, apierr.Status(err)
 }
 
 // UserAdd adds a user.

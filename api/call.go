@@ -13,6 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -76,7 +77,7 @@ func (l *limiter) begin(ctx context.Context) (*budgetedCall, error) {
 		}
 	}
 	if !c.pin() {
-		return nil, errTooManyRequests
+		return nil, apierr.ErrTooManyRequests
 	}
 	c.conn.begin()
 	c.Context, c.meter = budget.WithClient(ctx, l.gate.clientOf(ctx, c.conn)), l.config.Budgets.Meter(copies)
@@ -108,7 +109,7 @@ func (c *budgetedCall) markHolder() {
 func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	ctx = c.classify(ctx, req)
 	if err := c.takeSlots(ctx, req, contract.Single, 1); err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	return c.build(ctx, req, handler)
 }
@@ -185,7 +186,7 @@ func (c *budgetedCall) admitStream(method string) (ctx context.Context, err erro
 	}
 	c.slot, err = c.l.config.Budgets.Streams.Acquire(ctx, 1)
 	c.exchange.releaseBody()
-	return ctx, toStatus(err)
+	return ctx, apierr.Status(err)
 }
 
 func awaitsLock(req any) bool {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // messageStream is the part of gRPC's transport stream that reads a message's length apart from its body. gRPC
@@ -43,7 +44,7 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 	}
 	size := int64(binary.BigEndian.Uint32(header[1:]))
 	if most := int64(c.l.config.MaxRequestBytes + messageOverhead); size > most {
-		return messageTooLarge(size, most)
+		return apierr.MessageTooLarge(size, most)
 	}
 	if err := c.reserveRequest(size); err != nil {
 		return err
@@ -61,7 +62,7 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 		return c.unreadable(err)
 	}
 	if err := c.l.codec.Unmarshal(data, into); err != nil {
-		return undecodable(err)
+		return apierr.Undecodable(err)
 	}
 	return nil
 }
@@ -73,13 +74,13 @@ func (c *budgetedCall) reserveRequest(size int64) (err error) {
 	if c.size = size; c.exchange == nil || c.exchange.release == nil {
 		c.request, err = c.l.config.Budgets.Requests.Acquire(c, size)
 	}
-	return toStatus(err)
+	return apierr.Status(err)
 }
 
 // unreadable returns the error of a call that did not deliver exactly one message. err may be nil.
 func (c *budgetedCall) unreadable(err error) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errNotOneMessage
+		err = apierr.ErrNotOneMessage
 	}
 	return cmp.Or(c.Err(), err)
 }

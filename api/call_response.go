@@ -12,6 +12,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 const (
@@ -57,7 +58,7 @@ func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler 
 		}
 		return err
 	})
-	return resp, toStatus(err)
+	return resp, apierr.Status(err)
 }
 
 // reserveResult reserves memory for the response of a call that cannot be repeated. If the budget is full, the response is
@@ -69,9 +70,9 @@ func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 		return nil
 	}
 	if errors.Is(err, budget.ErrShort) {
-		return errTooManyRequests
+		return apierr.ErrTooManyRequests
 	}
-	return toStatus(err)
+	return apierr.Status(err)
 }
 
 // attachReservation moves the call's memory reservation to its last response, and returns the value to give to gRPC.

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
@@ -25,11 +26,11 @@ var _ pb.ClusterServer = (*clusterService)(nil)
 // MemberList lists the members. As in all responses of this service, the header has no revision.
 func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	members, err := s.cluster.Members(ctx, r.GetLinearizable())
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	if err := s.gate.require(ctx, needUser); err != nil {
 		return nil, err
@@ -41,18 +42,18 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	urls, err := types.NewURLs(r.GetPeerURLs())
 	if err != nil {
-		return nil, errMemberBadURLs
+		return nil, apierr.ErrMemberBadURLs
 	}
 	if err := s.gate.require(ctx, needRootToChange); err != nil {
 		return nil, err
 	}
 	id, err := s.cluster.AddMember(ctx, urls.StringSlice(), r.GetIsLearner())
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	members, err := s.cluster.Members(ctx, false)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	added := &pb.Member{ID: id, PeerURLs: redact.Strip(urls.StringSlice()), IsLearner: r.GetIsLearner()}
 	return &pb.MemberAddResponse{Header: s.headers.of(0), Member: added, Members: members}, nil
@@ -83,7 +84,7 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	header, members, err := s.change(ctx, func() error { return s.cluster.PromoteMember(ctx, r.GetID()) })
 	if err != nil {
-		return nil, orNoLeader(s.cluster, err)
+		return nil, apierr.OrNoLeader(s.cluster, err)
 	}
 	return &pb.MemberPromoteResponse{Header: header, Members: members}, nil
 }
@@ -94,10 +95,10 @@ func (s *clusterService) change(ctx context.Context, apply func() error) (*pb.Re
 		return nil, nil, err
 	}
 	if err := apply(); err != nil {
-		return nil, nil, toStatus(err)
+		return nil, nil, apierr.Status(err)
 	}
 	members, err := s.cluster.Members(ctx, false)
-	return s.headers.of(0), members, toStatus(err)
+	return s.headers.of(0), members, apierr.Status(err)
 }
 
 func memberOf(members []*pb.Member, id uint64) *pb.Member {

@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // reservedConns returns how many connections are reserved for short calls, so that HTTP watches and lock waits
@@ -33,7 +35,7 @@ func (c *budgetedCall) beginWait() error {
 	if c.exchange != nil && c.conn != nil && c.conn.longCalls.Load() == 1 && !c.conn.set.keepReserve(c.conn.host) {
 		c.vacate()
 		c.exchange.lacksConn.Store(true)
-		return errTooManyRequests
+		return apierr.ErrTooManyRequests
 	}
 	c.unpin()
 	return nil

@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -22,7 +23,7 @@ var _ v3electionpb.ElectionServer = (*electionService)(nil)
 func (s *electionService) Campaign(
 	ctx context.Context, r *v3electionpb.CampaignRequest,
 ) (resp *v3electionpb.CampaignResponse, err error) {
-	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrCampaignLost, func(ctx context.Context) error {
 		won, err := s.etcdLocks.locks.Campaign(keepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
 		if err != nil {
 			return err
@@ -42,9 +43,9 @@ func (s *electionService) Proclaim(
 	ctx context.Context, r *v3electionpb.ProclaimRequest,
 ) (resp *v3electionpb.ProclaimResponse, err error) {
 	if r.GetLeader() == nil {
-		return nil, errNoLeaderKey
+		return nil, apierr.ErrNoLeaderKey
 	}
-	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrCampaignLost, func(ctx context.Context) error {
 		header, err := s.etcdLocks.locks.Proclaim(ctx, entryOf(r.GetLeader()), r.GetValue())
 		resp = &v3electionpb.ProclaimResponse{Header: header}
 		return err
@@ -59,7 +60,7 @@ func (s *electionService) Proclaim(
 func (s *electionService) Leader(
 	ctx context.Context, r *v3electionpb.LeaderRequest,
 ) (resp *v3electionpb.LeaderResponse, err error) {
-	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrCampaignLost, func(ctx context.Context) error {
 		kv, header, err := s.etcdLocks.locks.Leader(ctx, r.GetName())
 		resp = &v3electionpb.LeaderResponse{Header: header, Kv: kv}
 		return err
@@ -72,7 +73,7 @@ func (s *electionService) Leader(
 
 // Observe sends each leader and each value that it proclaims.
 func (s *electionService) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
-	return s.etcdLocks.run(stream.Context(), errCampaignLost, func(ctx context.Context) error {
+	return s.etcdLocks.run(stream.Context(), apierr.ErrCampaignLost, func(ctx context.Context) error {
 		return s.etcdLocks.locks.Observe(ctx, r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
 			return stream.Send(&v3electionpb.LeaderResponse{Header: s.etcdLocks.headers.of(rev), Kv: leader})
 		})
@@ -84,9 +85,9 @@ func (s *electionService) Resign(
 	ctx context.Context, r *v3electionpb.ResignRequest,
 ) (resp *v3electionpb.ResignResponse, err error) {
 	if r.GetLeader() == nil {
-		return nil, errNoLeaderKey
+		return nil, apierr.ErrNoLeaderKey
 	}
-	err = s.etcdLocks.run(ctx, errCampaignLost, func(ctx context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrCampaignLost, func(ctx context.Context) error {
 		header, err := s.etcdLocks.locks.Resign(ctx, entryOf(r.GetLeader()))
 		resp = &v3electionpb.ResignResponse{Header: header}
 		return err

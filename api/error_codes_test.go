@@ -1,21 +1,17 @@
 package api
 
 import (
+	"errors"
 	"fmt"
-	"maps"
 	"net/http"
-	"os"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
-	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/mvcc"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 func TestErrorCodesOfRequests(t *testing.T) {
@@ -44,26 +40,19 @@ func TestErrorCodesOfRequests(t *testing.T) {
 	want(newWeb(t, start(t, func(c *Config) { c.AllowedHosts = []string{"other"} })), "421 host_not_allowed", "sessions", `{}`)
 }
 
-func TestErrorCodesOfLowerLayers(t *testing.T) {
-	for want, err := range map[string]error{
-		"unauthenticated": auth.ErrOldRevision, "permission_denied": auth.ErrPermissionDenied, "entry_lost": lock.ErrLost,
-		"deadlock": deadlocked(&latchkeyv1.Deadlock{}), "compacted": mvcc.ErrCompacted, "corrupt": mvcc.ErrCorrupt,
-		"too_many_requests": raft.ErrTooManyRequests, "too_many_holds": lock.ErrTooManyHolds, "too_many_waiters": lock.ErrTooManyWaiters,
-		"rate_limited": &tenant.ExceededError{RetryAfter: time.Second}, "resource_exhausted": &tenant.ExceededError{},
-		"no_space": errNoSpace, "unavailable": raft.ErrTimeout, "unimplemented": errSeveralShards, "internal": os.ErrInvalid,
-	} {
-		if got := errorOf(lockStatus(err)).Code; string(got) != want {
-			t.Errorf("%v has the code %q, want %q", err, got, want)
-		}
+func TestOnlyTheLockAPINamesAFullDisk(t *testing.T) {
+	etcd := apierr.Status(router.ErrNoSpace)
+	if sent := status.Convert(etcd).Err(); !errors.Is(sent, apierr.ErrNoSpace) {
+		t.Errorf("etcd's calls return %v", sent)
 	}
-}
-
-func TestErrorCodesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/lock-api.md")
-	check(t, err)
-	for _, code := range slices.AppendSeq(slices.Collect(maps.Values(codesByText)), maps.Values(codesByStatus)) {
-		if !strings.Contains(string(page), "`"+string(code)+"`") {
-			t.Errorf("docs/lock-api.md does not list %s", code)
-		}
+	locks := apierr.LockStatus(etcd)
+	if !errors.Is(rpctypes.Error(locks), rpctypes.ErrNoSpace) {
+		t.Errorf("Go clients do not recognize %v", locks)
+	}
+	if body := errorOf(apierr.LockStatus(locks)); body.Code != "no_space" || !strings.Contains(body.Error, "disk") {
+		t.Errorf("a full disk: %+v", body)
+	}
+	if body := errorOf(apierr.LockStatus(apierr.ErrNoSpace)); body.Error != apierr.Text(apierr.ErrNoSpace) {
+		t.Errorf("the quota: %+v", body)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"math"
 	"net/http"
 	goruntime "runtime"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 const (
@@ -29,8 +29,6 @@ const (
 	// net/http notices an HTTP/1 client's disconnect only after the body is read. So up to bodyAhead bytes are read before a
 	// request waits for memory, as over gRPC. A request with a longer body waits at most maxUnreadWait.
 	bodyAhead, maxUnreadWait = 64 << 10, 10 * time.Second
-	// retryAfter is the Retry-After header of status 429, in seconds.
-	retryAfter = "1"
 )
 
 // exchange is a request to a JSON API. Its body and its response are in memory for longer than its gRPC call runs.
@@ -86,8 +84,8 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		r = r.WithContext(metadata.AppendToOutgoingContext(context.WithValue(r.Context(), exchangeKey{}, x), exchangeHeader, id))
 		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
-			w.Header().Set("Retry-After", retryAfter)
-			writeJSON(w, http.StatusTooManyRequests, errorOf(errTooManyRequests))
+			w.Header().Set("Retry-After", apierr.RetryAfter(apierr.ErrTooManyRequests))
+			writeJSON(w, http.StatusTooManyRequests, errorOf(apierr.ErrTooManyRequests))
 			return
 		}
 		l.exchanges.Store(id, x)
@@ -148,18 +146,10 @@ func readAhead(r *http.Request, n int64) int64 {
 	return int64(len(ahead))
 }
 
-// retryAfterOf returns the Retry-After header for an error.
-func retryAfterOf(err error) string {
-	if delay := retryDelay(err); delay > 0 {
-		return strconv.Itoa(int(math.Ceil(delay.Seconds())))
-	}
-	return retryAfter
-}
-
 // gatewayError sends "too many requests" as status 429. Its gRPC code, Unknown, would make it 500.
 func gatewayError(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
-	if text(err) == text(errTooManyRequests) || retryDelay(err) > 0 {
-		w.Header().Set("Retry-After", retryAfterOf(err))
+	if apierr.Text(err) == apierr.Text(apierr.ErrTooManyRequests) || apierr.RetryDelay(err) > 0 {
+		w.Header().Set("Retry-After", apierr.RetryAfter(err))
 		closeIfReserved(ctx, w.Header())
 		err = &runtime.HTTPStatusError{HTTPStatus: http.StatusTooManyRequests, Err: err}
 	}
@@ -172,8 +162,8 @@ type responseHeaderKey struct{}
 // gatewayStreamError makes a stream's "too many requests" HTTP status 429. The gateway derives a stream's
 // status from the gRPC code alone, so this changes the code to ResourceExhausted.
 func gatewayStreamError(ctx context.Context, err error) *status.Status {
-	if header, ok := ctx.Value(responseHeaderKey{}).(http.Header); ok && text(err) == text(errTooManyRequests) {
-		header.Set("Retry-After", retryAfter)
+	if header, ok := ctx.Value(responseHeaderKey{}).(http.Header); ok && apierr.Text(err) == apierr.Text(apierr.ErrTooManyRequests) {
+		header.Set("Retry-After", apierr.RetryAfter(apierr.ErrTooManyRequests))
 		closeIfReserved(ctx, header)
 		err = rpctypes.ErrGRPCRequestTooManyRequests
 	}

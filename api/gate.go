@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
@@ -70,7 +71,7 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 	}
 	if token, ok := tokenOf(ctx); ok {
 		if g.tokensPending != nil && g.tokensPending() {
-			return users, auth.Identity{}, errNoLeader
+			return users, auth.Identity{}, apierr.ErrNoLeader
 		}
 		login := keptLoginOf(ctx)
 		if id, ok := login.identify(users); ok {
@@ -159,14 +160,14 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 		err = needs.check(users, id)
 	}
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	recheck = func() error {
 		if !needs.newest {
 			return nil
 		}
 		if _, err := g.confirm(ctx, users, needs); !errors.Is(err, errUnconfirmed) {
-			return toStatus(err)
+			return apierr.Status(err)
 		}
 		return nil
 	}
@@ -259,9 +260,9 @@ func (g *gate) authorizeWatch(ctx context.Context, key, end []byte) watchAuth {
 		return watchAuth{}
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
-		return watchAuth{reason: toStatus(err).Error()}
+		return watchAuth{reason: apierr.Status(err).Error()}
 	default:
-		return watchAuth{err: toStatus(err)}
+		return watchAuth{err: apierr.Status(err)}
 	}
 }
 
@@ -282,14 +283,14 @@ func checked[Response any](
 			_, err = g.confirm(ctx, users, needs)
 		}
 		if err != nil {
-			return resp, toStatus(err)
+			return resp, apierr.Status(err)
 		}
 		resp, err = call(auth.With(ctx, id))
 		if attempt == maxChecks || !outdated(id, err) {
-			return resp, toStatus(err)
+			return resp, apierr.Status(err)
 		}
 		if err := g.catchUp(ctx, err); err != nil {
-			return resp, toStatus(err)
+			return resp, apierr.Status(err)
 		}
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // jsonPerByte is how many bytes of JSON a byte of a message may take.
@@ -87,7 +89,7 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request) {
 		err = g.marshaler.Unmarshal(text, first)
 	}
 	if err != nil {
-		runtime.HTTPError(r.Context(), g.mux, g.marshaler, w, r, invalid(err.Error()))
+		runtime.HTTPError(r.Context(), g.mux, g.marshaler, w, r, apierr.Invalid(err.Error()))
 		return
 	}
 	r.Body = messages

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -177,7 +178,7 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 	case errors.Is(err, mvcc.ErrReplaced):
 		return errLoadingSnapshot
 	case err != nil:
-		return errors.New(text(toStatus(err)))
+		return errors.New(apierr.Text(apierr.Status(err)))
 	}
 	return nil
 }
@@ -190,7 +191,7 @@ func (h *healthChecks) readLinearizable(ctx context.Context) error {
 		_, err = h.store.Read(ctx, contract.Query{Range: req, Consistency: contract.InShard})
 	}
 	if err != nil {
-		return errors.New(text(toStatus(err)))
+		return errors.New(apierr.Text(apierr.Status(err)))
 	}
 	return nil
 }

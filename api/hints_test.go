@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
@@ -14,5 +15,5 @@ type panickingLeaders struct{ Leaders }
 func TestPanicInALeaderHintFailsOnlyItsCall(t *testing.T) {
 	r := start(t, func(c *Config) { c.Leaders = panickingLeaders{} })
 	_, err := latchkeyv1.NewLocksClient(r.conn).Acquire(leaderhint.Ask(t.Context()), lockRequest)
-	diff(t, status.Code(errPanic), status.Code(err))
+	diff(t, status.Code(apierr.ErrPanic), status.Code(err))
 }

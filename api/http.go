@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/console"
 )
 
@@ -124,7 +125,7 @@ func (s *Server) counted(h http.Handler) http.Handler {
 		}
 		s.mu.Unlock()
 		if cut {
-			reject(w, r, http.StatusServiceUnavailable, errStopped)
+			reject(w, r, http.StatusServiceUnavailable, apierr.ErrStopped)
 			return
 		}
 		defer s.handlers.Done()

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -83,7 +84,7 @@ func (i *interceptors) recoverTo(ctx context.Context, err *error) {
 func (i *interceptors) recovered(ctx context.Context, p any) error {
 	i.log.LogAttrs(ctx, slog.LevelError, "a call panicked",
 		slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-	return errPanic
+	return apierr.ErrPanic
 }
 
 // observation records the metrics and logs of unary calls of one method that started together.
@@ -125,13 +126,13 @@ func (i *interceptors) logFailure(ctx context.Context, method string, err error)
 // admitCalls applies etcd's learner, client version and require-leader checks to n unary calls. req represents all of them.
 func (i *interceptors) admitCalls(ctx context.Context, req any, n int) error {
 	if i.cluster.IsLearner() && !forLearner(req) {
-		return errForLearner
+		return apierr.ErrForLearner
 	}
 	if err := i.admit(ctx, "unary", n); err != nil {
 		return err
 	}
 	if requiresLeader(ctx) && i.cluster.Leader() == 0 {
-		return errNoLeader
+		return apierr.ErrNoLeader
 	}
 	return nil
 }
@@ -140,14 +141,14 @@ func (i *interceptors) admitStream(
 	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) error {
 	if i.cluster.IsLearner() && info.FullMethod != pb.Maintenance_Snapshot_FullMethodName {
-		return errForLearner
+		return apierr.ErrForLearner
 	}
 	if err := i.admit(ss.Context(), "stream", 1); err != nil {
 		return err
 	}
 	needsLeader, renews := requiresLeader(ss.Context()), info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
 	if needsLeader && i.cluster.Leader() == 0 && (!renews || !i.leases.KnowsDataLeader()) {
-		return errNoLeader
+		return apierr.ErrNoLeader
 	}
 	c, err := i.limiter.begin(ss.Context())
 	if err != nil {
@@ -185,7 +186,7 @@ func (i *interceptors) admit(ctx context.Context, kind string, n int) error {
 		version = values[0]
 	}
 	if !utf8.ValidString(version) {
-		return errInvalidClientAPIVersion
+		return apierr.ErrInvalidClientAPIVersion
 	}
 	i.clients.count(kind, version, n)
 	return nil

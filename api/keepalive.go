@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -80,7 +81,7 @@ func (k *keepAlive) run() error {
 	if errors.Is(err, io.EOF) {
 		return k.finish()
 	}
-	if timedOut(err) && k.short.Load() {
+	if apierr.TimedOut(err) && k.short.Load() {
 		k.serveLastBurst(ctx, in)
 	}
 	return err
@@ -104,11 +105,11 @@ func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest
 			if errors.Is(err, io.EOF) {
 				return err
 			}
-			return toStatus(err)
+			return apierr.Status(err)
 		case err := <-k.failed:
 			return err
 		case <-ctx.Done():
-			return endOf(ctx)
+			return apierr.EndOf(ctx)
 		}
 	}
 }
@@ -205,7 +206,7 @@ func (k *keepAlive) renew(ctx context.Context, r renewal, admit contract.AdmitFu
 	case err != nil && k.service.leases.KnowsDataLeader():
 		return err
 	case err != nil:
-		return orNoLeader(k.service.headers.cluster, err)
+		return apierr.OrNoLeader(k.service.headers.cluster, err)
 	case resp.TTL > 0 && resp.TTL <= shortTTL:
 		k.short.Store(true)
 	}

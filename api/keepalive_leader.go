@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // clientv3's keepalive stream always requires a leader. Lease clocks run without the system shard, so for this
@@ -29,7 +31,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 			missed = 0
 		case missed < maxMissed:
 		case !s.leases.KnowsDataLeader():
-			return errNoLeader
+			return apierr.ErrNoLeader
 		case missed > maxMissed && k.queue.stalled():
 			// Using > rather than >= skips this case at a new stream's first check, so the stream lasts at least two ticks.
 			return rpctypes.ErrGRPCTimeout
@@ -37,7 +39,7 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return endOf(ctx)
+			return apierr.EndOf(ctx)
 		}
 	}
 }

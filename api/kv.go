@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/locktxn"
 )
@@ -57,7 +58,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 	}
 	ctx := stream.Context()
 	if ctx.Err() != nil {
-		return endOf(ctx)
+		return apierr.EndOf(ctx)
 	}
 	_, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, sendChunks(stream, s.rules.maxRequestBytes, func(send func(*pb.RangeResponse) error) error {
@@ -70,7 +71,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 		})
 	})
 	if err != nil && ctx.Err() != nil {
-		return endOf(ctx)
+		return apierr.EndOf(ctx)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -48,10 +49,10 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 			return nil, err
 		}
 		if cost > 0 && s.leases.LeaseOutOfSpace(r.GetID()) {
-			return nil, diskFullError{}
+			return nil, apierr.DiskFullError{}
 		}
 		if r.GetTTL() > maxLeaseTTL {
-			return nil, errLeaseTTLTooLarge
+			return nil, apierr.ErrLeaseTTLTooLarge
 		}
 		return s.leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{
 			ID:  r.GetID(),
@@ -85,7 +86,7 @@ func (s *leaseService) LeaseTimeToLive(
 	ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 ) (*pb.LeaseTimeToLiveResponse, error) {
 	resp, err := s.timeToLive(ctx, r)
-	return resp, orNoLeader(s.headers.cluster, err)
+	return resp, apierr.OrNoLeader(s.headers.cluster, err)
 }
 
 // timeToLive is LeaseTimeToLive, but never turns a timeout into "no leader".

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -31,7 +32,7 @@ var _ v3lockpb.LockServer = (*lockService)(nil)
 
 // Lock returns when the caller holds the lock. It sends the fencing token in FencingTokenHeader.
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
-	err = s.etcdLocks.run(ctx, errLockLost, func(waiting context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrLockLost, func(waiting context.Context) error {
 		began := time.Now()
 		held, err := s.etcdLocks.locks.Lock(keepLogin(waiting), r.GetName(), r.GetLease())
 		s.measureLock(waiting, began, held.Place, err)
@@ -49,7 +50,7 @@ func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *
 
 // Unlock releases a lock, or leaves its queue.
 func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (resp *v3lockpb.UnlockResponse, err error) {
-	err = s.etcdLocks.run(ctx, errLockLost, func(ctx context.Context) error {
+	err = s.etcdLocks.run(ctx, apierr.ErrLockLost, func(ctx context.Context) error {
 		header, err := s.etcdLocks.locks.Unlock(ctx, r.GetKey())
 		resp = &v3lockpb.UnlockResponse{Header: header}
 		return err
@@ -80,11 +81,11 @@ func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Contex
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return endOf(ctx)
+		return apierr.EndOf(ctx)
 	case errors.Is(err, lock.ErrLost):
 		return lost
 	default:
-		return etcdLockError(toStatus(err))
+		return etcdLockError(apierr.Status(err))
 	}
 }
 
@@ -92,7 +93,7 @@ func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Contex
 func etcdLockError(err error) error {
 	var known rpctypes.EtcdError
 	if errors.As(rpctypes.Error(err), &known) {
-		return unknown(known.Error())
+		return apierr.Unknown(known.Error())
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // AsServer returns a context that passes authentication.
@@ -28,16 +29,20 @@ func (lockStore) Rejected(err error) bool {
 }
 
 // Overloaded reports whether an error is "too many requests".
-func (lockStore) Overloaded(err error) bool { return errors.Is(toStatus(err), errTooManyRequests) }
+func (lockStore) Overloaded(err error) bool {
+	return errors.Is(apierr.Status(err), apierr.ErrTooManyRequests)
+}
 
 // Transient reports whether an error is a timeout, an overload or an expired login.
 func (lockStore) Transient(err error) bool {
-	err = toStatus(err)
-	return timedOut(err) || errors.Is(err, errTooManyRequests) || httpCode(err) == http.StatusUnauthorized
+	err = apierr.Status(err)
+	return apierr.TimedOut(err) || errors.Is(err, apierr.ErrTooManyRequests) || apierr.HTTPStatus(err) == http.StatusUnauthorized
 }
 
 // Stopping reports whether the server's shutdown has ended a call.
-func (lockStore) Stopping(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errStopped) }
+func (lockStore) Stopping(ctx context.Context) bool {
+	return errors.Is(context.Cause(ctx), apierr.ErrStopped)
+}
 
 // MinTTL returns the shortest TTL of a lease in seconds.
 func (s lockStore) MinTTL() int64 { return s.lease.rules.minLeaseTTL }

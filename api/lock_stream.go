@@ -17,6 +17,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
@@ -44,7 +45,7 @@ func newCallMux(c *Config) *callmux.Server {
 		stranded = func(ctx context.Context, _ uint64) bool { return timing.Sleep(ctx, time.Second) }
 	}
 	return callmux.NewServer(callmux.Config{
-		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: errTooManyRequests,
+		MemberID: c.Backend.Cluster.MemberID(), ShardOf: shardOf, Responses: c.Budgets.Responses, Overloaded: apierr.ErrTooManyRequests,
 		MaxGroup: maxGroup(c.Budgets.Limits), Stranded: stranded, KeyOf: keyOfCall,
 		Barrier: func(ctx context.Context, key []byte) error {
 			q := contract.Query{Range: &pb.RangeRequest{Key: key, CountOnly: true}, Consistency: contract.InShard}
@@ -59,7 +60,7 @@ func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error 
 	ctx := stream.Context()
 	callOf(ctx).unpin() // an idle lock stream must not prevent eviction; each call on it pins the connection itself
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
-	return lockStreamStatus(s.mux.Serve(ctx, p, requestedHeartbeat(ctx)))
+	return apierr.LockStreamStatus(s.mux.Serve(ctx, p, requestedHeartbeat(ctx)))
 }
 
 // heartbeatMetadata is the metadata key by which a client chooses its heartbeat interval.
@@ -117,7 +118,7 @@ var errBatchFraming = fmt.Errorf("%w: a batch is truncated, or compressed withou
 
 func checkBatchSize(size int64) error {
 	if size > callmux.MaxBatchBytes {
-		return messageTooLarge(size, callmux.MaxBatchBytes)
+		return apierr.MessageTooLarge(size, callmux.MaxBatchBytes)
 	}
 	return nil
 }

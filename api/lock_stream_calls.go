@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -60,7 +61,7 @@ func (p *streamPeer) Run(c *callmux.Call) (err error) {
 	case *latchkeyv1.Call_Monitor:
 		err = p.monitor(c, r.Monitor)
 	default:
-		err = unimplemented("latchkey: the call has no request that this server knows")
+		err = apierr.Unimplemented("latchkey: the call has no request that this server knows")
 	}
 	if err == nil {
 		p.addHint(c, c, routed)
@@ -90,9 +91,9 @@ func (p *streamPeer) addHint(ctx context.Context, c *callmux.Call, req any) {
 func checkEntry(e *latchkeyv1.QueueEntry) error {
 	switch {
 	case len(e.GetKey()) == 0:
-		return lockStatus(&lock.FieldError{Field: "key", Reason: "must not be empty"})
+		return apierr.LockStatus(&lock.FieldError{Field: "key", Reason: "must not be empty"})
 	case e.GetFencingToken() <= 0:
-		return lockStatus(&lock.FieldError{Field: "fencing_token", Reason: "must be above 0"})
+		return apierr.LockStatus(&lock.FieldError{Field: "fencing_token", Reason: "must be above 0"})
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -85,7 +86,7 @@ func (c *groupedCall) recordOutcome() bool {
 		c.write.Result, c.write.Err = nil, contract.ForRead // the release used a stale entry: decline it, so that it is retried
 	}
 	c.peer.paths.count(declined(c.write.Err), 1)
-	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, toStatus(c.write.Err)))
+	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, apierr.Status(c.write.Err)))
 }
 
 // resume completes a call after the group's batch. If the call's write was declined, resume retries it outside
@@ -106,7 +107,7 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 		if c.declined() {
 			return locks.Release(ctx, r)
 		}
-		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, toStatus(c.write.Err))
+		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, apierr.Status(c.write.Err))
 	case *latchkeyv1.RenewSessionRequest:
 		if c.declined() {
 			return locks.RenewSession(ctx, r)
@@ -116,7 +117,7 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 			return c.peer.kv.Txn(ctx, r)
 		}
 	}
-	return c.write.Result, toStatus(c.write.Err)
+	return c.write.Result, apierr.Status(c.write.Err)
 }
 
 // end records the end of the call and fills in its result. It returns err.

@@ -17,6 +17,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -202,8 +203,8 @@ func TestBrokenStreamWithdrawsAGroup(t *testing.T) {
 
 func TestUnknownOutcomeOfAGroup(t *testing.T) {
 	for want, hook := range map[codes.Code]func(context.Context) error{
-		codes.Unavailable:     func(context.Context) error { return raft.ErrTimeout },
-		status.Code(errPanic): func(context.Context) error { panic("in the store") },
+		codes.Unavailable:            func(context.Context) error { return raft.ErrTimeout },
+		status.Code(apierr.ErrPanic): func(context.Context) error { panic("in the store") },
 	} {
 		withLimits(t, budget.Limits{}, func(l *limited) {
 			s := openRawStream(l.t, l.dial())

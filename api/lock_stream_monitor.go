@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -26,9 +27,9 @@ func (p *streamPeer) monitor(c *callmux.Call, e *latchkeyv1.QueueEntry) (err err
 		gone, err = p.monitorOnce(c, e)
 	}
 	if err != nil && c.Err() != nil {
-		return endOf(c)
+		return apierr.EndOf(c)
 	}
-	return toStatus(err)
+	return apierr.Status(err)
 }
 
 // monitorOnce reports whether a queue entry is gone. If it still exists, monitorOnce waits for its deletion, or returns

@@ -6,6 +6,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -34,7 +35,7 @@ func TestDeclinedRenewalsRunSingly(t *testing.T) {
 			for _, id := range ids {
 				calls = append(calls, &latchkeyv1.Call{Request: &latchkeyv1.Call_RenewSession{RenewSession: &latchkeyv1.RenewSessionRequest{SessionId: id}}})
 			}
-			diff(l.t, text(errNoSession), text(s.errorOf(s.start(calls...))))
+			diff(l.t, apierr.Text(apierr.ErrNoSession), apierr.Text(s.errorOf(s.start(calls...))))
 			for i, want := range run.wantMs {
 				got := s.result(calls[i].GetId()).GetRenewSession()
 				diff(l.t, []int64{ids[i], want}, []int64{got.GetSessionId(), got.GetTtlMs()})

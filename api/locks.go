@@ -13,6 +13,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/contract"
@@ -62,11 +63,11 @@ func (s *locksService) status(ctx context.Context, err error) error {
 	var d *lock.DeadlockError
 	switch {
 	case ctx.Err() != nil:
-		err = endOf(ctx)
+		err = apierr.EndOf(ctx)
 	case errors.As(err, &d):
-		err = deadlocked(s.deadlock(d))
+		err = apierr.Deadlocked(s.deadlock(d))
 	}
-	if err = lockStatus(err); timedOut(err) {
+	if err = apierr.LockStatus(err); apierr.TimedOut(err) {
 		err = s.explainTimeout(err)
 	}
 	return err
@@ -78,7 +79,7 @@ func (s *locksService) explainTimeout(err error) error {
 	if s.leaderless != nil {
 		shards = s.leaderless()
 	}
-	return withoutLeader(err, s.cluster.Leader() == 0, shards)
+	return apierr.WithoutLeader(err, s.cluster.Leader() == 0, shards)
 }
 
 // Acquire returns when the client holds the requested locks, or block_time_ms has passed.
@@ -91,7 +92,7 @@ func (s *locksService) AcquireStream(
 	r *latchkeyv1.AcquireRequest, stream grpc.ServerStreamingServer[latchkeyv1.AcquireProgress],
 ) error {
 	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, contract.Single, 1); err != nil {
-		return toStatus(err)
+		return apierr.Status(err)
 	}
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
 		// Send errors can be ignored, because a failed stream cancels its context.
@@ -187,7 +188,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 	}
 	var ok bool
 	if req.Mode, ok = modeNames[r.GetMode()]; !ok {
-		return nil, errMode
+		return nil, apierr.ErrMode
 	}
 	return req, nil
 }
@@ -351,7 +352,7 @@ func (s *locksService) CloseSession(
 			return nil, err
 		}
 		err := s.locks.CloseSession(ctx, r.GetSessionId())
-		if errors.Is(err, errLeaseNotFound) {
+		if errors.Is(err, apierr.ErrLeaseNotFound) {
 			err = nil
 		}
 		return &latchkeyv1.CloseSessionResponse{}, err

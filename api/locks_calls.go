@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -21,7 +22,7 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 		return 0, nil, err
 	case !resp.GetAcquired():
 		return http.StatusConflict, notAcquiredJSON{
-			Code: codeNotAcquired, LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
+			Code: apierr.CodeNotAcquired, LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
 			Holders: lockjson.PlacesOf(resp.GetHolders()), Revision: resp.GetRevision(),
 			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(), MinimumHold: resp.GetMinimumHold(),
 		}, nil

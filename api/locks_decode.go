@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -20,14 +21,14 @@ import (
 func decodeRequest(body []byte, into any) error {
 	body = bytes.TrimPrefix(body, []byte("\uFEFF"))
 	if !utf8.Valid(body) {
-		return invalid("latchkey: the request body is not valid UTF-8")
+		return apierr.Invalid("latchkey: the request body is not valid UTF-8")
 	}
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(body, &members); err != nil {
 		if json.Valid(body) {
-			return invalid("latchkey: the request body must be a JSON object")
+			return apierr.Invalid("latchkey: the request body must be a JSON object")
 		}
-		return invalid("latchkey: the request body is not valid JSON: " + err.Error())
+		return apierr.Invalid("latchkey: the request body is not valid JSON: " + err.Error())
 	}
 	request := reflect.ValueOf(into).Elem()
 	seen := make([]bool, request.NumField())

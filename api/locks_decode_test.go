@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -57,7 +58,7 @@ func FuzzLockJSON(f *testing.F) {
 			of := reflect.TypeOf(e.request)
 			first, second := reflect.New(of).Interface(), reflect.New(of).Interface()
 			if err := decodeRequest(body, first); err != nil {
-				if status.Code(lockStatus(err)) != codes.InvalidArgument {
+				if status.Code(apierr.LockStatus(err)) != codes.InvalidArgument {
 					t.Fatalf("%s: %v", e.path, err)
 				}
 				continue

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -46,7 +47,7 @@ func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (i
 		}
 	}
 	if r.Context().Err() == nil {
-		_ = writeEvent(w, "closed", errorOf(lockStatus(err))) // the client may have disconnected
+		_ = writeEvent(w, "closed", errorOf(apierr.LockStatus(err))) // the client may have disconnected
 	}
 	return 0, nil, nil
 }
@@ -87,7 +88,7 @@ func sendEvents(w http.ResponseWriter, name string, resp *latchkeyv1.WatchRespon
 func writeEvent(w http.ResponseWriter, kind string, data any) error {
 	text, err := json.Marshal(data)
 	if err != nil {
-		return errors.Join(errPanic, err)
+		return errors.Join(apierr.ErrPanic, err)
 	}
 	var event bytes.Buffer
 	fmt.Fprintf(&event, "event: %s\ndata: %s\n\n", kind, text)

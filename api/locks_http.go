@@ -12,11 +12,10 @@ import (
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -47,7 +46,7 @@ type endpoint struct {
 	// serve handles a request; name is the lock name in the path. With an error, the other results are ignored. A status of
 	// 0 means that serve has sent the response itself.
 	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, response any, err error)
-	// code returns the HTTP status for an error. nil stands for httpCode.
+	// code returns the HTTP status for an error. nil stands for apierr.HTTPStatus.
 	code func(error) int
 }
 
@@ -97,12 +96,12 @@ func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
 func (a *locksAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e, key := a.find(r.URL.EscapedPath())
 	if e == nil {
-		reject(w, r, http.StatusNotFound, rejectionError{codeUnknownPath, "unknown path"})
+		reject(w, r, http.StatusNotFound, apierr.RejectionError{Code: apierr.CodeUnknownPath, Text: "unknown path"})
 		return
 	}
 	if r.Method != e.method {
 		w.Header().Set("Allow", e.method)
-		reject(w, r, http.StatusMethodNotAllowed, rejectionError{codeMethodNotAllowed, "the method must be " + e.method})
+		reject(w, r, http.StatusMethodNotAllowed, apierr.RejectionError{Code: apierr.CodeMethodNotAllowed, Text: "the method must be " + e.method})
 		return
 	}
 	if auth := r.Header.Get("Authorization"); auth != "" {
@@ -157,7 +156,7 @@ func lockName(key string) (string, error) {
 func checkQuery(r *http.Request, known []string) error {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return invalid("latchkey: invalid query string: " + err.Error())
+		return apierr.Invalid("latchkey: invalid query string: " + err.Error())
 	}
 	for name, all := range values {
 		switch {
@@ -184,11 +183,11 @@ func writeJSON(w http.ResponseWriter, code int, response any) {
 func (e *endpoint) writeError(w http.ResponseWriter, err error) {
 	var tooLarge *http.MaxBytesError
 	if errors.As(err, &tooLarge) {
-		writeJSON(w, http.StatusRequestEntityTooLarge, errorOf(rejectionError{codeBodyTooLarge, "latchkey: the body is too large"}))
+		writeJSON(w, http.StatusRequestEntityTooLarge, errorOf(apierr.RejectionError{Code: apierr.CodeBodyTooLarge, Text: "latchkey: the body is too large"}))
 		return
 	}
-	err = lockStatus(err)
-	code := httpCode(err)
+	err = apierr.LockStatus(err)
+	code := apierr.HTTPStatus(err)
 	if e.code != nil {
 		code = e.code(err)
 	}
@@ -196,38 +195,21 @@ func (e *endpoint) writeError(w http.ResponseWriter, err error) {
 		w.Header().Set("Www-Authenticate", "Bearer")
 	}
 	if code == http.StatusTooManyRequests {
-		w.Header().Set("Retry-After", retryAfterOf(err))
+		w.Header().Set("Retry-After", apierr.RetryAfter(err))
 	}
 	writeJSON(w, code, errorOf(err))
 }
 
-// unauthenticated lists the errors that a new login fixes. Not all have the gRPC code Unauthenticated.
-var unauthenticated = []error{rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision}
+// errorOf builds every error body. err is a gRPC status or an apierr.RejectionError.
+func errorOf(err error) errorJSON {
+	return errorJSON{Error: apierr.Explained(err), Code: apierr.CodeOf(err), Field: apierr.FieldOf(err), Deadlock: deadlockJSONOf(apierr.DeadlockOf(err))}
+}
 
-// httpCode returns the HTTP status for an error.
-func httpCode(err error) int {
-	switch {
-	case slices.ContainsFunc(unauthenticated, func(is error) bool { return errors.Is(err, is) }):
-		return http.StatusUnauthorized
-	case errors.Is(err, rpctypes.ErrGRPCCompacted):
-		return http.StatusGone
-	case text(err) == text(errTooManyRequests), errors.Is(err, errTooManyHolds), errors.Is(err, errTooManyWaiters), retryDelay(err) > 0:
-		return http.StatusTooManyRequests
-	}
-	switch status.Code(err) {
-	case codes.InvalidArgument, codes.OutOfRange:
-		return http.StatusBadRequest
-	case codes.FailedPrecondition, codes.PermissionDenied:
-		return http.StatusForbidden
-	case codes.Aborted:
-		return http.StatusConflict
-	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded:
-		return http.StatusServiceUnavailable
-	case codes.ResourceExhausted:
-		return http.StatusInsufficientStorage
-	case codes.Unimplemented:
-		return http.StatusNotImplemented
-	default:
-		return http.StatusInternalServerError
+// reject responds to a request that reaches no handler: with JSON under /api/v1, and elsewhere in plain text as etcd does.
+func reject(w http.ResponseWriter, r *http.Request, httpStatus int, err error) {
+	if strings.HasPrefix(r.URL.Path, locksPath) {
+		writeJSON(w, httpStatus, errorOf(err))
+	} else {
+		http.Error(w, apierr.Text(err), httpStatus)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -179,7 +180,7 @@ func TestLockFailures(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
 	const acquire = `{"lock_key":"l","client_id":"a","lease_time_ms":10000}`
-	for err, want := range map[error]int{raft.ErrTimeout: 503, raft.ErrTooManyRequests: 429, errCorrupt: 500, errNoSpace: 507} {
+	for err, want := range map[error]int{raft.ErrTimeout: 503, raft.ErrTooManyRequests: 429, apierr.ErrCorrupt: 500, apierr.ErrNoSpace: 507} {
 		r.set(func() { r.fail = err })
 		if status, answer := w.ask(http.MethodPost, "locks/acquire", acquire); status != want || answer["acquired"] != nil {
 			t.Errorf("%v: %d %v", err, status, answer)
@@ -261,7 +262,7 @@ func TestLockFieldsOverGRPC(t *testing.T) {
 	calls := latchkeyv1.NewLocksClient(r.conn)
 	_, err := calls.Acquire(t.Context(), &latchkeyv1.AcquireRequest{LockKey: "l", LeaseTimeMs: -1})
 	wantStatus(t, err, codes.InvalidArgument, "latchkey: lease_time_ms must be above 0")
-	if got := fieldOf(err); got != "lease_time_ms" {
+	if got := apierr.FieldOf(err); got != "lease_time_ms" {
 		t.Errorf("field %q", got)
 	}
 	_, err = calls.Acquire(t.Context(), &latchkeyv1.AcquireRequest{LockKey: "l", LeaseTimeMs: 1, Mode: 9})

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -53,7 +54,7 @@ type acquiredJSON struct {
 // notAcquiredJSON is the response to an acquire that did not get the lock in time.
 type notAcquiredJSON struct {
 	Acquired     bool             `json:"acquired"`
-	Code         errorCode        `json:"error_code"`
+	Code         apierr.Code      `json:"error_code"`
 	LockKey      string           `json:"lock_key"`
 	ClientID     string           `json:"client_id"`
 	Position     int32            `json:"position"`
@@ -140,7 +141,7 @@ type closedJSON struct {
 // errorJSON is an error response. Field names an invalid request field, and Deadlock lists a wait-for cycle.
 type errorJSON struct {
 	Error    string        `json:"error"`
-	Code     errorCode     `json:"error_code"`
+	Code     apierr.Code   `json:"error_code"`
 	Field    string        `json:"field,omitempty"`
 	Deadlock []waitingJSON `json:"deadlock,omitempty"`
 }
@@ -165,7 +166,7 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 		r.Mode = string(modeNames[latchkeyv1.Mode(number)])
 	}
 	if m.Mode, ok = modes[lock.Mode(r.Mode)]; !ok {
-		return nil, errMode
+		return nil, apierr.ErrMode
 	}
 	if r.SessionID != "" {
 		var err error

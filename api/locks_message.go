@@ -35,9 +35,6 @@ func inverse[Name, Number comparable](numbers map[Name]Number) map[Number]Name {
 	return names
 }
 
-// errMode says that a mode is not known.
-var errMode = &lock.FieldError{Field: "mode", Reason: "is neither exclusive nor shared"}
-
 func grantMessage(g *lock.Grant) *latchkeyv1.Grant {
 	return &latchkeyv1.Grant{
 		LockKey: g.Name, ClientId: g.Client, FencingToken: g.Token, SessionId: g.Lease, LeaseTimeMs: g.TTL.Milliseconds(),

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -53,7 +54,7 @@ func outcomeOf(ctx context.Context, err error) lockmetrics.Outcome {
 		return lockmetrics.Lost
 	}
 	// ResourceExhausted counts as Failed, not Rejected: a full store or an overloaded node is not the request's fault.
-	if err = lockStatus(err); (lockStore{}).Rejected(err) && status.Code(err) != codes.ResourceExhausted {
+	if err = apierr.LockStatus(err); (lockStore{}).Rejected(err) && status.Code(err) != codes.ResourceExhausted {
 		return lockmetrics.Rejected
 	}
 	return lockmetrics.Failed

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -26,9 +27,9 @@ const (
 )
 
 var (
-	errNoDowngrade = unimplemented("latchkey: there is no older version to downgrade to")
+	errNoDowngrade = apierr.Unimplemented("latchkey: there is no older version to downgrade to")
 	// errTransferTimeout is etcd's error for a leadership transfer that times out.
-	errTransferTimeout = unknown("etcdserver: request timed out, leader transfer took too long")
+	errTransferTimeout = apierr.Unknown("etcdserver: request timed out, leader transfer took too long")
 )
 
 // maintenanceService is etcd's Maintenance service.
@@ -51,7 +52,7 @@ var _ pb.MaintenanceServer = (*maintenanceService)(nil)
 // Status returns this node's version, sizes, Raft state and alarms.
 func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	if err := s.gate.require(ctx, needUser); err != nil {
 		return nil, err
@@ -73,7 +74,7 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 		IsLearner:        s.cluster.IsLearner(),
 	}
 	if resp.Leader == 0 {
-		resp.Errors = append(resp.Errors, text(errNoLeader))
+		resp.Errors = append(resp.Errors, apierr.Text(apierr.ErrNoLeader))
 	}
 	for _, a := range s.cluster.Alarms() {
 		resp.Errors = append(resp.Errors, a.String())
@@ -84,7 +85,7 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 // Alarm lists, raises or clears alarms. It returns the alarms that matched or changed.
 func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	needs := needRootToChange
 	if r.GetAction() == pb.AlarmRequest_GET {
@@ -115,10 +116,10 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 			s.times.since(began, "Alarm", err)
 		}
 	default:
-		err = errUnknownMethod
+		err = apierr.ErrUnknownMethod
 	}
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	return &pb.AlarmResponse{Header: s.headers.current(), Alarms: alarms}, nil
 }
@@ -130,12 +131,12 @@ func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.H
 	}
 	slot, err := s.hashes.Acquire(ctx, 1)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	defer slot.Release()
 	hash, err := s.node.Hash(ctx)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	return &pb.HashResponse{Header: s.headers.current(), Hash: hash}, nil
 }
@@ -147,12 +148,12 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	}
 	slot, err := s.hashes.Acquire(ctx, 1)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	defer slot.Release()
 	resp, err := s.node.HashKV(ctx, r.GetRevision())
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	resp.Header = s.headers.fill(resp.Header)
 	return resp, nil
@@ -167,7 +168,7 @@ func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentReq
 	defer s.metrics.defragmenting.Dec()
 	defer since(s.metrics.defragment, time.Now())
 	if err := s.node.Defragment(ctx); err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	return &pb.DefragmentResponse{}, nil
 }
@@ -179,16 +180,16 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 	}
 	leader := s.cluster.Leader()
 	if leader != s.cluster.MemberID() {
-		return nil, errNotLeader
+		return nil, apierr.ErrNotLeader
 	}
 	members, err := s.cluster.Members(ctx, false)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	target := memberOf(members, r.GetTargetID())
 	switch {
 	case target == nil || target.GetIsLearner():
-		return nil, errBadLeaderTransferee
+		return nil, apierr.ErrBadLeaderTransferee
 	case target.GetID() == leader:
 		return &pb.MoveLeaderResponse{}, nil
 	}
@@ -196,9 +197,9 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 		if errors.Is(err, ErrNotMoved) {
 			err = errTransferTimeout
 		} else if errors.Is(err, ErrCannotLead) {
-			err = errBadLeaderTransferee
+			err = apierr.ErrBadLeaderTransferee
 		}
-		return nil, toStatus(err)
+		return nil, apierr.Status(err)
 	}
 	return &pb.MoveLeaderResponse{}, nil
 }
@@ -213,16 +214,16 @@ func (s *maintenanceService) Downgrade(ctx context.Context, r *pb.DowngradeReque
 		major, minor, ok := parseVersion(r.GetVersion())
 		switch {
 		case !ok:
-			return nil, errDowngradeVersionFormat
+			return nil, apierr.ErrDowngradeVersionFormat
 		case major != clusterMajor || minor != clusterMinor-1:
-			return nil, errDowngradeVersionTarget
+			return nil, apierr.ErrDowngradeVersionTarget
 		default:
 			return nil, errNoDowngrade
 		}
 	case pb.DowngradeRequest_CANCEL:
 		return &pb.DowngradeResponse{Header: s.headers.current(), Version: clusterVersionShort}, nil
 	default:
-		return nil, errUnknownMethod
+		return nil, apierr.ErrUnknownMethod
 	}
 }
 

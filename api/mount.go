@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 )
 
@@ -26,7 +27,7 @@ func (h host) Audit(ctx context.Context, action, target string, change func() er
 }
 
 // Status translates an error of a lower layer.
-func (host) Status(err error) error { return toStatus(err) }
+func (host) Status(err error) error { return apierr.Status(err) }
 
 // mount adds the routes of a mounted service.
 func (a *locksAPI) mount(routes []mount.Route, g *gate) {
@@ -47,10 +48,10 @@ func (a *locksAPI) mount(routes []mount.Route, g *gate) {
 	}
 }
 
-// mountedCode is httpCode for mounted services. Their failed preconditions are conflicts with the cluster's
+// mountedCode is apierr.HTTPStatus for mounted services. Their failed preconditions are conflicts with the cluster's
 // state, whereas the lock API's mean that the caller does not own a lock.
 func mountedCode(err error) int {
-	code := httpCode(err)
+	code := apierr.HTTPStatus(err)
 	if code == http.StatusUnauthorized {
 		return code
 	}

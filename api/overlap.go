@@ -3,6 +3,8 @@ package api
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/adt"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // checkOverlap rejects a transaction branch that puts a key twice, or both puts and deletes it. Deletions may overlap
@@ -41,7 +43,7 @@ func newWriteSet() *writeSet {
 	return &writeSet{puts: make(map[string]struct{}), dels: adt.NewIntervalTree()}
 }
 
-// collectWrites returns a branch's write set, or errDuplicateKey. It adds the deletions first, then nested transactions
+// collectWrites returns a branch's write set, or apierr.ErrDuplicateKey. It adds the deletions first, then nested transactions
 // and then the puts, regardless of their order in the branch.
 func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 	w := newWriteSet()
@@ -61,7 +63,7 @@ func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 		}
 		for key := range nested.puts {
 			if w.contains(key) {
-				return nil, errDuplicateKey
+				return nil, apierr.ErrDuplicateKey
 			}
 		}
 		w.absorb(nested)
@@ -73,7 +75,7 @@ func collectWrites(branch []*pb.RequestOp) (*writeSet, error) {
 		}
 		key := string(p.GetKey())
 		if w.contains(key) {
-			return nil, errDuplicateKey
+			return nil, apierr.ErrDuplicateKey
 		}
 		w.puts[key] = struct{}{}
 	}

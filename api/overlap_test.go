@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"pgregory.net/rapid"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -41,7 +42,7 @@ func TestCheckOverlap(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			want := error(nil)
 			if tc.dup {
-				want = errDuplicateKey
+				want = apierr.ErrDuplicateKey
 			}
 			if got := checkOverlap(tc.branch); !errors.Is(got, want) {
 				t.Errorf("got %v, want %v", got, want)

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -54,7 +55,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	}
 	// Reject at once if NOSPACE is raised or there is no quorum. Without one, the node cannot raise it or learn of freed space.
 	if a.cluster.ConfirmAlarms(ctx) != nil || a.raised(pb.AlarmType_NOSPACE) {
-		return errNoSpace
+		return apierr.ErrNoSpace
 	}
 	// Refresh the size first. After an operator has compacted and disarmed NOSPACE, a stale size would raise it again.
 	_ = a.cluster.ConfirmSize(ctx) // if this fails, the local size decides
@@ -67,7 +68,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 		a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
 			slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 	}
-	return errNoSpace
+	return apierr.ErrNoSpace
 }
 
 // write rejects a write if it is too large, its context has ended, or an alarm forbids it. It confirms an alarm with a read
@@ -77,7 +78,7 @@ func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, gr
 		return err
 	}
 	if err := ctx.Err(); err != nil {
-		return toStatus(err)
+		return apierr.Status(err)
 	}
 	if a.forbidden(grows) == nil {
 		return nil
@@ -86,7 +87,7 @@ func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, gr
 		return err
 	}
 	if err := a.cluster.ConfirmAlarms(ctx); err != nil {
-		return toStatus(err)
+		return apierr.Status(err)
 	}
 	return a.forbidden(grows)
 }
@@ -96,9 +97,9 @@ func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, gr
 func (a *admission) forbidden(grows bool) error {
 	switch alarms := a.cluster.Alarms(); {
 	case hasAlarm(alarms, pb.AlarmType_CORRUPT):
-		return errCorrupt
+		return apierr.ErrCorrupt
 	case grows && hasAlarm(alarms, pb.AlarmType_NOSPACE):
-		return errNoSpace
+		return apierr.ErrNoSpace
 	default:
 		return nil
 	}

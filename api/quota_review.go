@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -62,7 +63,7 @@ func (s *kvService) review(ctx context.Context, mode contract.Mode, txn *pb.TxnR
 	if err = a.reserve(ctx, mode, cost); err == nil && p.copied > 0 && !a.fits(cost+int(others)) {
 		// The write fits alone, but not with the concurrent ignore_value puts. Raise no NOSPACE alarm, because those may fail
 		// or may already count in the store's size.
-		err = errTooManyRequests
+		err = apierr.ErrTooManyRequests
 	}
 	return p, err
 }

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -43,7 +44,7 @@ func TestReserveBoundary(t *testing.T) {
 	if len(n.Alarms()) != 0 {
 		t.Error("an alarm was raised below the quota")
 	}
-	if err := a.reserve(t.Context(), contract.Single, 300); !errors.Is(err, errNoSpace) {
+	if err := a.reserve(t.Context(), contract.Single, 300); !errors.Is(err, apierr.ErrNoSpace) {
 		t.Errorf("at the quota: %v", err)
 	}
 	diff(t, []*pb.AlarmMember{{MemberID: testMember, Alarm: pb.AlarmType_NOSPACE}}, n.Alarms())

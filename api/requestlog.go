@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -84,7 +85,7 @@ func (l *requestLog) user(ctx context.Context) string {
 
 func resultOf(err error) slog.Attr {
 	if err != nil {
-		return slog.String("result", clip(text(err)))
+		return slog.String("result", clip(apierr.Text(err)))
 	}
 	return slog.String("result", "ok")
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 func stop(r *running, patience time.Duration) {
@@ -174,7 +176,7 @@ func TestRequireLeader(t *testing.T) {
 func TestClientVersion(t *testing.T) {
 	r := start(t, nil)
 	i := &interceptors{cluster: adaptCluster(r.node), streams: r.server.streams, clients: newClientMetrics(), log: r.server.log}
-	for version, want := range map[string]error{"3.7": nil, "": nil, "\xff\xfe": errInvalidClientAPIVersion} {
+	for version, want := range map[string]error{"3.7": nil, "": nil, "\xff\xfe": apierr.ErrInvalidClientAPIVersion} {
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("client-api-version", version))
 		if err := i.admit(ctx, "unary", 1); !errors.Is(err, want) {
 			t.Errorf("version %q: %v, want %v", version, err, want)

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
@@ -34,9 +35,9 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 	defer since(s.metrics.snapshot, time.Now())
 	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.node.WriteSnapshot(ctx, w) })
 	if err != nil && ctx.Err() != nil {
-		return endOf(ctx)
+		return apierr.EndOf(ctx)
 	}
-	return toStatus(err)
+	return apierr.Status(err)
 }
 
 // sendSnapshot streams the backup that write produces, and calls admit before the first response. send runs on
@@ -68,8 +69,8 @@ func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, wri
 	switch {
 	case w.sendErr != nil:
 		return w.sendErr
-	case errors.Is(err, errSlowBackup):
-		return errSlowBackup
+	case errors.Is(err, apierr.ErrSlowBackup):
+		return apierr.ErrSlowBackup
 	case err != nil:
 		return err
 	}
@@ -170,7 +171,7 @@ func (w *snapshotWriter) send(resp *pb.SnapshotResponse) error {
 	case <-w.ended:
 		return fmt.Errorf("send backup: %w", w.sendErr)
 	case <-time.After(w.slack):
-		return errSlowBackup
+		return apierr.ErrSlowBackup
 	}
 	w.lastSent = time.Now()
 	w.slack = min(w.slack-w.lastSent.Sub(began)+snapshotChunkTime, maxSnapshotLag)

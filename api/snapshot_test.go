@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/backup"
 )
 
@@ -38,7 +39,7 @@ func TestBackupAnnouncesItsSize(t *testing.T) {
 }
 
 func TestSlowBackupClientIsDropped(t *testing.T) {
-	for perChunk, want := range map[time.Duration]error{snapshotChunkTime: nil, 2 * time.Second: errSlowBackup, time.Hour: errSlowBackup} {
+	for perChunk, want := range map[time.Duration]error{snapshotChunkTime: nil, 2 * time.Second: apierr.ErrSlowBackup, time.Hour: apierr.ErrSlowBackup} {
 		synctest.Test(t, func(t *testing.T) {
 			const size = 700 * snapshotChunk
 			send := func(*pb.SnapshotResponse) error { time.Sleep(perChunk); return nil }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -48,7 +49,7 @@ type emptyBackend struct {
 
 // Read fails with "no leader".
 func (emptyBackend) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
-	return nil, errNoLeader
+	return nil, apierr.ErrNoLeader
 }
 
 // ReadOwn succeeds, so that liveness probes pass.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -59,8 +60,8 @@ func (s *streams) open(ctx context.Context, needsLeader bool) (_ context.Context
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stopped {
-		cancel(errStopped)
-		return nil, nil, errStopped
+		cancel(apierr.ErrStopped)
+		return nil, nil, apierr.ErrStopped
 	}
 	s.running[o] = struct{}{}
 	return ctx, func() { s.close(o) }, nil
@@ -80,7 +81,7 @@ func (s *streams) end() {
 	defer s.mu.Unlock()
 	s.stopped = true
 	for o := range s.running {
-		o.cancel(errStopped)
+		o.cancel(apierr.ErrStopped)
 	}
 }
 
@@ -91,7 +92,7 @@ func (s *streams) endLeaderless() {
 	n := 0
 	for o := range s.running {
 		if o.needsLeader {
-			o.cancel(errNoLeader)
+			o.cancel(apierr.ErrNoLeader)
 			n++
 		}
 	}

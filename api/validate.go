@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // maxLeaseTTL is the longest time to live that etcd grants, in seconds.
@@ -53,7 +54,7 @@ func (ru *rules) envelopeSize(id auth.Identity) int {
 func (ru *rules) size(id auth.Identity, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
 	if ru.envelopeSize(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
-		return errRequestTooLarge
+		return apierr.ErrRequestTooLarge
 	}
 	return nil
 }
@@ -61,7 +62,7 @@ func (ru *rules) size(id auth.Identity, bytes int) error {
 // entrySize applies the request size limit to an InternalRaftRequest that has no header yet.
 func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
 	if ru.envelopeSize(id)+proto.Size(r) > ru.maxRequestBytes {
-		return errRequestTooLarge
+		return apierr.ErrRequestTooLarge
 	}
 	return nil
 }
@@ -94,13 +95,13 @@ func allRanges(ops []*pb.RequestOp) bool {
 
 func checkRange(r *pb.RangeRequest) error {
 	if len(r.GetKey()) == 0 {
-		return errEmptyKey
+		return apierr.ErrEmptyKey
 	}
 	if _, ok := pb.RangeRequest_SortOrder_name[int32(r.GetSortOrder())]; !ok {
-		return errInvalidSortOption
+		return apierr.ErrInvalidSortOption
 	}
 	if _, ok := pb.RangeRequest_SortTarget_name[int32(r.GetSortTarget())]; !ok {
-		return errInvalidSortOption
+		return apierr.ErrInvalidSortOption
 	}
 	return nil
 }
@@ -113,11 +114,11 @@ func checkRangeStream(r *pb.RangeRequest) error {
 	}
 	ascendingKeys := r.GetSortOrder() == pb.RangeRequest_ASCEND && r.GetSortTarget() == pb.RangeRequest_KEY
 	if r.GetSortOrder() != pb.RangeRequest_NONE && !ascendingKeys {
-		return errStreamSort
+		return apierr.ErrStreamSort
 	}
 	if r.GetMinModRevision() != 0 || r.GetMaxModRevision() != 0 ||
 		r.GetMinCreateRevision() != 0 || r.GetMaxCreateRevision() != 0 {
-		return errStreamFilter
+		return apierr.ErrStreamFilter
 	}
 	return nil
 }
@@ -125,11 +126,11 @@ func checkRangeStream(r *pb.RangeRequest) error {
 func checkPut(r *pb.PutRequest) error {
 	switch {
 	case len(r.GetKey()) == 0:
-		return errEmptyKey
+		return apierr.ErrEmptyKey
 	case r.GetIgnoreValue() && len(r.GetValue()) != 0:
-		return errValueProvided
+		return apierr.ErrValueProvided
 	case r.GetIgnoreLease() && r.GetLease() != 0:
-		return errLeaseProvided
+		return apierr.ErrLeaseProvided
 	default:
 		return nil
 	}
@@ -137,7 +138,7 @@ func checkPut(r *pb.PutRequest) error {
 
 func checkDeleteRange(r *pb.DeleteRangeRequest) error {
 	if len(r.GetKey()) == 0 {
-		return errEmptyKey
+		return apierr.ErrEmptyKey
 	}
 	return nil
 }
@@ -147,11 +148,11 @@ func checkDeleteRange(r *pb.DeleteRangeRequest) error {
 func checkTxn(r *pb.TxnRequest, budget int) error {
 	used := max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure()))
 	if used > budget {
-		return errTooManyOps
+		return apierr.ErrTooManyOps
 	}
 	for _, c := range r.GetCompare() {
 		if len(c.GetKey()) == 0 {
-			return errEmptyKey
+			return apierr.ErrEmptyKey
 		}
 	}
 	for _, op := range r.GetSuccess() {
@@ -179,6 +180,6 @@ func checkOp(op *pb.RequestOp, budget int) error {
 		return checkTxn(o.RequestTxn, budget)
 	default:
 		// etcd reports an empty operation as "key not found".
-		return errKeyNotFound
+		return apierr.ErrKeyNotFound
 	}
 }

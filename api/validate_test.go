@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 func opPut(key string) *pb.RequestOp { return opOf(&pb.PutRequest{Key: []byte(key)}) }
@@ -76,22 +77,22 @@ func TestCheckRange(t *testing.T) {
 		want, stream error
 	}{
 		"plain":               {r: &pb.RangeRequest{Key: key}},
-		"no key":              {&pb.RangeRequest{}, errEmptyKey, errEmptyKey},
-		"no key, range end":   {&pb.RangeRequest{RangeEnd: key}, errEmptyKey, errEmptyKey},
+		"no key":              {&pb.RangeRequest{}, apierr.ErrEmptyKey, apierr.ErrEmptyKey},
+		"no key, range end":   {&pb.RangeRequest{RangeEnd: key}, apierr.ErrEmptyKey, apierr.ErrEmptyKey},
 		"empty range":         {r: &pb.RangeRequest{Key: key, RangeEnd: []byte("a")}},
-		"unknown order":       {&pb.RangeRequest{Key: key, SortOrder: 3}, errInvalidSortOption, errInvalidSortOption},
-		"negative order":      {&pb.RangeRequest{Key: key, SortOrder: -1}, errInvalidSortOption, errInvalidSortOption},
-		"unknown target":      {&pb.RangeRequest{Key: key, SortTarget: 5}, errInvalidSortOption, errInvalidSortOption},
-		"key before sort":     {&pb.RangeRequest{SortTarget: 5}, errEmptyKey, errEmptyKey},
+		"unknown order":       {&pb.RangeRequest{Key: key, SortOrder: 3}, apierr.ErrInvalidSortOption, apierr.ErrInvalidSortOption},
+		"negative order":      {&pb.RangeRequest{Key: key, SortOrder: -1}, apierr.ErrInvalidSortOption, apierr.ErrInvalidSortOption},
+		"unknown target":      {&pb.RangeRequest{Key: key, SortTarget: 5}, apierr.ErrInvalidSortOption, apierr.ErrInvalidSortOption},
+		"key before sort":     {&pb.RangeRequest{SortTarget: 5}, apierr.ErrEmptyKey, apierr.ErrEmptyKey},
 		"ascending keys":      {r: &pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_ASCEND}},
-		"descending keys":     {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND}, nil, errStreamSort},
-		"ascending values":    {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_ASCEND, SortTarget: pb.RangeRequest_VALUE}, nil, errStreamSort},
+		"descending keys":     {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND}, nil, apierr.ErrStreamSort},
+		"ascending values":    {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_ASCEND, SortTarget: pb.RangeRequest_VALUE}, nil, apierr.ErrStreamSort},
 		"target, no order":    {r: &pb.RangeRequest{Key: key, SortTarget: pb.RangeRequest_MOD}},
-		"min mod":             {&pb.RangeRequest{Key: key, MinModRevision: 1}, nil, errStreamFilter},
-		"max mod":             {&pb.RangeRequest{Key: key, MaxModRevision: 1}, nil, errStreamFilter},
-		"min create":          {&pb.RangeRequest{Key: key, MinCreateRevision: 1}, nil, errStreamFilter},
-		"max create":          {&pb.RangeRequest{Key: key, MaxCreateRevision: -1}, nil, errStreamFilter},
-		"sort before filters": {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND, MinModRevision: 1}, nil, errStreamSort},
+		"min mod":             {&pb.RangeRequest{Key: key, MinModRevision: 1}, nil, apierr.ErrStreamFilter},
+		"max mod":             {&pb.RangeRequest{Key: key, MaxModRevision: 1}, nil, apierr.ErrStreamFilter},
+		"min create":          {&pb.RangeRequest{Key: key, MinCreateRevision: 1}, nil, apierr.ErrStreamFilter},
+		"max create":          {&pb.RangeRequest{Key: key, MaxCreateRevision: -1}, nil, apierr.ErrStreamFilter},
+		"sort before filters": {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND, MinModRevision: 1}, nil, apierr.ErrStreamSort},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := checkRange(tc.r); !errors.Is(got, tc.want) {
@@ -111,14 +112,14 @@ func TestCheckPut(t *testing.T) {
 		want error
 	}{
 		"plain":               {&pb.PutRequest{Key: key}, nil},
-		"no key":              {&pb.PutRequest{Value: value}, errEmptyKey},
+		"no key":              {&pb.PutRequest{Value: value}, apierr.ErrEmptyKey},
 		"keep value":          {&pb.PutRequest{Key: key, IgnoreValue: true}, nil},
-		"keep value, given":   {&pb.PutRequest{Key: key, Value: value, IgnoreValue: true}, errValueProvided},
+		"keep value, given":   {&pb.PutRequest{Key: key, Value: value, IgnoreValue: true}, apierr.ErrValueProvided},
 		"keep lease":          {&pb.PutRequest{Key: key, IgnoreLease: true}, nil},
-		"keep lease, given":   {&pb.PutRequest{Key: key, Lease: 1, IgnoreLease: true}, errLeaseProvided},
-		"value before lease":  {&pb.PutRequest{Key: key, Value: value, Lease: 1, IgnoreValue: true, IgnoreLease: true}, errValueProvided},
-		"key before value":    {&pb.PutRequest{Value: value, IgnoreValue: true}, errEmptyKey},
-		"negative lease kept": {&pb.PutRequest{Key: key, Lease: -1, IgnoreLease: true}, errLeaseProvided},
+		"keep lease, given":   {&pb.PutRequest{Key: key, Lease: 1, IgnoreLease: true}, apierr.ErrLeaseProvided},
+		"value before lease":  {&pb.PutRequest{Key: key, Value: value, Lease: 1, IgnoreValue: true, IgnoreLease: true}, apierr.ErrValueProvided},
+		"key before value":    {&pb.PutRequest{Value: value, IgnoreValue: true}, apierr.ErrEmptyKey},
+		"negative lease kept": {&pb.PutRequest{Key: key, Lease: -1, IgnoreLease: true}, apierr.ErrLeaseProvided},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := checkPut(tc.r); !errors.Is(got, tc.want) {
@@ -135,29 +136,29 @@ func TestCheckTxn(t *testing.T) {
 	}{
 		"empty":               {&pb.TxnRequest{}, nil},
 		"full":                {&pb.TxnRequest{Compare: compares(128), Success: many(128), Failure: many(128)}, nil},
-		"too many compares":   {&pb.TxnRequest{Compare: compares(129)}, errTooManyOps},
-		"too many then":       {&pb.TxnRequest{Success: many(129)}, errTooManyOps},
-		"too many else":       {&pb.TxnRequest{Failure: many(129)}, errTooManyOps},
+		"too many compares":   {&pb.TxnRequest{Compare: compares(129)}, apierr.ErrTooManyOps},
+		"too many then":       {&pb.TxnRequest{Success: many(129)}, apierr.ErrTooManyOps},
+		"too many else":       {&pb.TxnRequest{Failure: many(129)}, apierr.ErrTooManyOps},
 		"nested within":       {&pb.TxnRequest{Success: ops(opTxn(many(127), nil))}, nil},
-		"nested beyond":       {&pb.TxnRequest{Success: ops(opTxn(many(128), nil))}, errTooManyOps},
-		"nested, compares":    {&pb.TxnRequest{Compare: compares(2), Success: ops(opTxn(many(127), nil))}, errTooManyOps},
+		"nested beyond":       {&pb.TxnRequest{Success: ops(opTxn(many(128), nil))}, apierr.ErrTooManyOps},
+		"nested, compares":    {&pb.TxnRequest{Compare: compares(2), Success: ops(opTxn(many(127), nil))}, apierr.ErrTooManyOps},
 		"nested in full":      {&pb.TxnRequest{Success: append(many(127), opTxn(nil, nil))}, nil},
 		"nested twice":        {&pb.TxnRequest{Success: ops(opTxn(nil, ops(opTxn(many(126), nil))))}, nil},
-		"nested twice beyond": {&pb.TxnRequest{Success: ops(opTxn(nil, ops(opTxn(many(127), nil))))}, errTooManyOps},
-		"compare without key": {&pb.TxnRequest{Compare: []*pb.Compare{{}}, Success: ops(&pb.RequestOp{})}, errEmptyKey},
-		"count before keys":   {&pb.TxnRequest{Compare: []*pb.Compare{{}}, Success: many(129)}, errTooManyOps},
-		"op without request":  {&pb.TxnRequest{Success: ops(&pb.RequestOp{})}, errKeyNotFound},
-		"range without key":   {&pb.TxnRequest{Success: ops(opGet(""))}, errEmptyKey},
-		"put without key":     {&pb.TxnRequest{Failure: ops(opPut(""))}, errEmptyKey},
-		"delete without key":  {&pb.TxnRequest{Failure: ops(opDel("", "z"))}, errEmptyKey},
-		"nested without key":  {&pb.TxnRequest{Failure: ops(opTxn(nil, ops(opPut(""))))}, errEmptyKey},
-		"nested compare":      {&pb.TxnRequest{Success: ops(opOf(&pb.TxnRequest{Compare: []*pb.Compare{{}}}))}, errEmptyKey},
-		"sort option":         {&pb.TxnRequest{Success: ops(opOf(&pb.RangeRequest{Key: []byte("k"), SortOrder: 9}))}, errInvalidSortOption},
-		"first fault":         {&pb.TxnRequest{Success: ops(&pb.RequestOp{}, opPut(""))}, errKeyNotFound},
-		"then before else":    {&pb.TxnRequest{Success: ops(opPut("")), Failure: ops(&pb.RequestOp{})}, errEmptyKey},
-		"faults before dups":  {&pb.TxnRequest{Success: ops(opPut("a"), opPut("a")), Failure: ops(opPut(""))}, errEmptyKey},
-		"dup in then":         {&pb.TxnRequest{Success: ops(opPut("a"), opPut("a"))}, errDuplicateKey},
-		"dup in else":         {&pb.TxnRequest{Failure: ops(opPut("a"), opPut("a"))}, errDuplicateKey},
+		"nested twice beyond": {&pb.TxnRequest{Success: ops(opTxn(nil, ops(opTxn(many(127), nil))))}, apierr.ErrTooManyOps},
+		"compare without key": {&pb.TxnRequest{Compare: []*pb.Compare{{}}, Success: ops(&pb.RequestOp{})}, apierr.ErrEmptyKey},
+		"count before keys":   {&pb.TxnRequest{Compare: []*pb.Compare{{}}, Success: many(129)}, apierr.ErrTooManyOps},
+		"op without request":  {&pb.TxnRequest{Success: ops(&pb.RequestOp{})}, apierr.ErrKeyNotFound},
+		"range without key":   {&pb.TxnRequest{Success: ops(opGet(""))}, apierr.ErrEmptyKey},
+		"put without key":     {&pb.TxnRequest{Failure: ops(opPut(""))}, apierr.ErrEmptyKey},
+		"delete without key":  {&pb.TxnRequest{Failure: ops(opDel("", "z"))}, apierr.ErrEmptyKey},
+		"nested without key":  {&pb.TxnRequest{Failure: ops(opTxn(nil, ops(opPut(""))))}, apierr.ErrEmptyKey},
+		"nested compare":      {&pb.TxnRequest{Success: ops(opOf(&pb.TxnRequest{Compare: []*pb.Compare{{}}}))}, apierr.ErrEmptyKey},
+		"sort option":         {&pb.TxnRequest{Success: ops(opOf(&pb.RangeRequest{Key: []byte("k"), SortOrder: 9}))}, apierr.ErrInvalidSortOption},
+		"first fault":         {&pb.TxnRequest{Success: ops(&pb.RequestOp{}, opPut(""))}, apierr.ErrKeyNotFound},
+		"then before else":    {&pb.TxnRequest{Success: ops(opPut("")), Failure: ops(&pb.RequestOp{})}, apierr.ErrEmptyKey},
+		"faults before dups":  {&pb.TxnRequest{Success: ops(opPut("a"), opPut("a")), Failure: ops(opPut(""))}, apierr.ErrEmptyKey},
+		"dup in then":         {&pb.TxnRequest{Success: ops(opPut("a"), opPut("a"))}, apierr.ErrDuplicateKey},
+		"dup in else":         {&pb.TxnRequest{Failure: ops(opPut("a"), opPut("a"))}, apierr.ErrDuplicateKey},
 		"then and else":       {&pb.TxnRequest{Success: ops(opPut("a")), Failure: ops(opPut("a"))}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -214,10 +215,10 @@ func TestSizeLimit(t *testing.T) {
 				t.Errorf("member %x, sender %+v: entry at the limit: %v", member, id, err)
 			}
 			r.Value = append(r.Value, 0)
-			if err := ru.size(auth.From(ctx), proto.Size(r)); !errors.Is(err, errRequestTooLarge) {
+			if err := ru.size(auth.From(ctx), proto.Size(r)); !errors.Is(err, apierr.ErrRequestTooLarge) {
 				t.Errorf("member %x, sender %+v: above the limit: %v", member, id, err)
 			}
-			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); !errors.Is(err, errRequestTooLarge) {
+			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); !errors.Is(err, apierr.ErrRequestTooLarge) {
 				t.Errorf("member %x, sender %+v: entry above the limit: %v", member, id, err)
 			}
 		}

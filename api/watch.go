@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
@@ -70,7 +71,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	defer cancel()
 	err := w.run(ctx)
 	if errors.Is(err, context.Canceled) {
-		return errWatchCanceled
+		return apierr.ErrWatchCanceled
 	}
 	return err
 }
@@ -159,7 +160,7 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		case <-tick:
 			w.tickDue = true
 		case <-ctx.Done():
-			return endOf(ctx)
+			return apierr.EndOf(ctx)
 		default:
 		}
 		return nil
@@ -175,7 +176,7 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		w.tickDue = true
 	case <-w.group.Ready():
 	case <-ctx.Done():
-		return endOf(ctx)
+		return apierr.EndOf(ctx)
 	}
 	return nil
 }
@@ -185,7 +186,7 @@ func endOfInput(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
-	return toStatus(err)
+	return apierr.Status(err)
 }
 
 // serve handles one request.
@@ -216,9 +217,9 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	if err != nil {
 		// An ended stream must not look like a refusal, which clients do not retry.
 		if ctx := w.stream.Context(); ctx.Err() != nil {
-			return endOf(ctx)
+			return apierr.EndOf(ctx)
 		}
-		return w.refuse(reasonTooMany)
+		return w.refuse(apierr.ReasonTooMany)
 	}
 	o := mvcc.WatchOptions{Key: key, End: end, Start: r.GetStartRevision(), PrevKV: r.GetPrevKv()}
 	if o.PrevKV {
@@ -245,7 +246,7 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 func (w *watchStream) admit(r *pb.WatchCreateRequest, key, end []byte) (id int64, reason string) {
 	fromKey := len(end) == 1 && end[0] == 0
 	if len(end) != 0 && !fromKey && bytes.Compare(key, end) >= 0 {
-		return noWatch, reasonEmptyRange
+		return noWatch, apierr.ReasonEmptyRange
 	}
 	id = r.GetWatchId()
 	if id == pickID {
@@ -257,7 +258,7 @@ func (w *watchStream) admit(r *pb.WatchCreateRequest, key, end []byte) (id int64
 		return id, ""
 	}
 	if w.watches[id] != nil {
-		return noWatch, reasonDuplicateID
+		return noWatch, apierr.ReasonDuplicateID
 	}
 	return id, ""
 }
@@ -279,7 +280,7 @@ func (w *watchStream) cancel(id int64) error {
 func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	b, ok, err := w.group.Poll()
 	if err != nil {
-		return false, toStatus(err)
+		return false, apierr.Status(err)
 	}
 	if !ok {
 		return false, nil

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router"
@@ -92,7 +93,7 @@ func (w *watchStream) createAssuming(ctx context.Context, r *pb.WatchCreateReque
 // them, with a permission check. No events leak, because a node knows of the change by the time it sees a later event.
 func (w *watchStream) checkAssumption(ctx context.Context) error {
 	if w.assumption != nil && w.assumption.unconfirmed() && !w.stillAssumes(ctx) {
-		return errAuthEnabled
+		return apierr.ErrAuthEnabled
 	}
 	return nil
 }

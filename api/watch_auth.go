@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // watchAuth is the result of authorizing a watch.
@@ -35,7 +36,7 @@ func watched(r *pb.WatchCreateRequest) (key, end []byte) {
 // events are sent. Without a leader the stream ends after the request timeout, unless auth is disabled.
 func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) error {
 	if r.GetStartRevision() < 0 {
-		return w.refuse(reasonCompacted)
+		return w.refuse(apierr.ReasonCompacted)
 	}
 	if w.stillAssumes(ctx) {
 		return w.createAssuming(ctx, r)

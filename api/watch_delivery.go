@@ -12,6 +12,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // eventMessageOverhead is the memory in bytes that gRPC's write queue needs for a message, in addition to its payload.
@@ -75,7 +76,7 @@ func (s *eventStream) SendMsg(m any) error {
 	}
 	err := s.account.Send(size, func() error { return s.send(m) })
 	if err != nil && s.Context().Err() != nil {
-		return endOf(s.Context())
+		return apierr.EndOf(s.Context())
 	}
 	return err
 }

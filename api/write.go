@@ -26,7 +26,7 @@ type clientWrite struct {
 
 // Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota, the
 // request, the caller, the size and the alarms. Tenant quotas come last. For a Grouped batch, the caller must convert the
-// writes' errors with toStatus.
+// writes' errors with apierr.Status.
 func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 	needs, total, valid := needNothing, 0, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {

@@ -227,7 +227,7 @@ func wallClocks(s *source) []string {
 }
 
 // statusFile alone makes gRPC status errors.
-const statusFile = "api/errors.go"
+const statusFile = "internal/api/apierr/errors.go"
 
 var statusNames = map[string]bool{
 	"New": true, "Newf": true, "Error": true, "Errorf": true, "ErrorProto": true, "FromProto": true,
@@ -399,7 +399,7 @@ func TestRulesFindFaults(t *testing.T) {
 		{"shard/a.go", "package shard\nimport \"time\"\nvar x = time.Now().UnixNano()\n", "shard/a.go:3 needs the time of day with UnixNano"},
 		{"shard/a.go", "package shard\nimport \"time\"\nvar x = time.Unix(1, 0)\n", "shard/a.go:3 needs the time of day with time.Unix"},
 		{"auth/signed.go", "package auth\nimport \"time\"\nvar x = time.Now().Unix()\n", ""},
-		{"api/errors.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.New(1, \"\")\n", ""},
+		{"internal/api/apierr/errors.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.New(1, \"\")\n", ""},
 		{
 			"api/kv.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.Errorf\n",
 			"api/kv.go:3 makes a gRPC status with status.Errorf",

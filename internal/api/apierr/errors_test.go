@@ -1,14 +1,12 @@
-package api
+package apierr
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -44,8 +42,8 @@ func TestToStatus(t *testing.T) {
 		{raft.ErrNotApplied, codes.Unavailable, "etcdserver: leader changed"},
 		{raft.ErrStopped, codes.Unavailable, "etcdserver: server stopped"},
 		{budget.ErrExhausted, codes.Unknown, "etcdserver: too many requests"},
-		{budget.ErrTooLarge, codes.InvalidArgument, text(errResponseTooLarge)},
-		{budget.ErrTooMuchWork, codes.InvalidArgument, text(errTooMuchWork)},
+		{budget.ErrTooLarge, codes.InvalidArgument, Text(errResponseTooLarge)},
+		{budget.ErrTooMuchWork, codes.InvalidArgument, Text(errTooMuchWork)},
 		{raft.ErrTooManyRequests, codes.Unknown, "etcdserver: too many requests"},
 		{raft.ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
 
@@ -116,9 +114,9 @@ func TestToStatus(t *testing.T) {
 	}
 	for _, tc := range table {
 		t.Run(tc.err.Error(), func(t *testing.T) {
-			wantStatus(t, toStatus(tc.err), tc.code, tc.text)
+			wantStatus(t, Status(tc.err), tc.code, tc.text)
 			if tc.code != codes.Unknown || errors.Is(tc.err, raft.ErrTooManyRequests) {
-				wantStatus(t, toStatus(fmt.Errorf("put key: %w", tc.err)), tc.code, tc.text)
+				wantStatus(t, Status(fmt.Errorf("put key: %w", tc.err)), tc.code, tc.text)
 			}
 		})
 	}
@@ -131,69 +129,61 @@ func TestOwnStatuses(t *testing.T) {
 		code codes.Code
 		text string
 	}{
-		{errEmptyKey, codes.InvalidArgument, "etcdserver: key is not provided"},
-		{errKeyNotFound, codes.InvalidArgument, "etcdserver: key not found"},
-		{errValueProvided, codes.InvalidArgument, "etcdserver: value is provided"},
-		{errLeaseProvided, codes.InvalidArgument, "etcdserver: lease is provided"},
-		{errTooManyOps, codes.InvalidArgument, "etcdserver: too many operations in txn request"},
-		{errDuplicateKey, codes.InvalidArgument, "etcdserver: duplicate key given in txn request"},
-		{errInvalidSortOption, codes.InvalidArgument, "etcdserver: invalid sort option"},
-		{errInvalidClientAPIVersion, codes.InvalidArgument, "etcdserver: invalid client api version"},
-		{errRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
-		{errLeaseTTLTooLarge, codes.OutOfRange, "etcdserver: too large lease TTL"},
-		{errNoSpace, codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded"},
-		{errCorrupt, codes.DataLoss, "etcdserver: corrupt cluster"},
-		{errNoLeader, codes.Unavailable, "etcdserver: no leader"},
-		{errNotLeader, codes.FailedPrecondition, "etcdserver: not leader"},
-		{errStopped, codes.Unavailable, "etcdserver: server stopped"},
-		{errWatchCanceled, codes.Canceled, "etcdserver: watch canceled"},
-		{errBadLeaderTransferee, codes.FailedPrecondition, "etcdserver: bad leader transferee"},
-		{errMemberBadURLs, codes.InvalidArgument, "etcdserver: given member URLs are invalid"},
-		{errForLearner, codes.FailedPrecondition, "etcdserver: rpc not supported for learner"},
-		{errTooManyRequests, codes.Unknown, "etcdserver: too many requests"},
-		{errDowngradeVersionFormat, codes.InvalidArgument, "etcdserver: wrong downgrade target version format"},
-		{errDowngradeVersionTarget, codes.InvalidArgument, "etcdserver: invalid downgrade target version"},
-		{errLockLost, codes.Unknown, "mutex: session is expired"},
-		{errCampaignLost, codes.Unknown, "election: session is expired"},
-		{errStreamSort, codes.Unimplemented, "RangeStream does not support custom sort orders"},
-		{errStreamFilter, codes.Unimplemented, "RangeStream does not support revision filters"},
+		{ErrEmptyKey, codes.InvalidArgument, "etcdserver: key is not provided"},
+		{ErrKeyNotFound, codes.InvalidArgument, "etcdserver: key not found"},
+		{ErrValueProvided, codes.InvalidArgument, "etcdserver: value is provided"},
+		{ErrLeaseProvided, codes.InvalidArgument, "etcdserver: lease is provided"},
+		{ErrTooManyOps, codes.InvalidArgument, "etcdserver: too many operations in txn request"},
+		{ErrDuplicateKey, codes.InvalidArgument, "etcdserver: duplicate key given in txn request"},
+		{ErrInvalidSortOption, codes.InvalidArgument, "etcdserver: invalid sort option"},
+		{ErrInvalidClientAPIVersion, codes.InvalidArgument, "etcdserver: invalid client api version"},
+		{ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
+		{ErrLeaseTTLTooLarge, codes.OutOfRange, "etcdserver: too large lease TTL"},
+		{ErrNoSpace, codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded"},
+		{ErrCorrupt, codes.DataLoss, "etcdserver: corrupt cluster"},
+		{ErrNoLeader, codes.Unavailable, "etcdserver: no leader"},
+		{ErrNotLeader, codes.FailedPrecondition, "etcdserver: not leader"},
+		{ErrStopped, codes.Unavailable, "etcdserver: server stopped"},
+		{ErrWatchCanceled, codes.Canceled, "etcdserver: watch canceled"},
+		{ErrBadLeaderTransferee, codes.FailedPrecondition, "etcdserver: bad leader transferee"},
+		{ErrMemberBadURLs, codes.InvalidArgument, "etcdserver: given member URLs are invalid"},
+		{ErrForLearner, codes.FailedPrecondition, "etcdserver: rpc not supported for learner"},
+		{ErrTooManyRequests, codes.Unknown, "etcdserver: too many requests"},
+		{ErrDowngradeVersionFormat, codes.InvalidArgument, "etcdserver: wrong downgrade target version format"},
+		{ErrDowngradeVersionTarget, codes.InvalidArgument, "etcdserver: invalid downgrade target version"},
+		{ErrLockLost, codes.Unknown, "mutex: session is expired"},
+		{ErrCampaignLost, codes.Unknown, "election: session is expired"},
+		{ErrStreamSort, codes.Unimplemented, "RangeStream does not support custom sort orders"},
+		{ErrStreamFilter, codes.Unimplemented, "RangeStream does not support revision filters"},
 	} {
 		wantStatus(t, tc.err, tc.code, tc.text)
-		if got := toStatus(tc.err); !errors.Is(got, tc.err) {
-			t.Errorf("toStatus(%v) = %v", tc.err, got)
+		if got := Status(tc.err); !errors.Is(got, tc.err) {
+			t.Errorf("Status(%v) = %v", tc.err, got)
 		}
 	}
 }
 
 func TestToStatusContext(t *testing.T) {
 	for _, err := range []error{context.Canceled, context.DeadlineExceeded, fmt.Errorf("wait: %w", context.Canceled), nil} {
-		if got := toStatus(err); !errors.Is(got, err) {
-			t.Errorf("toStatus(%v) = %v, want it untouched", err, got)
+		if got := Status(err); !errors.Is(got, err) {
+			t.Errorf("Status(%v) = %v, want it untouched", err, got)
 		}
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(errNoLeader)
-	wantStatus(t, endOf(ctx), codes.Unavailable, "etcdserver: no leader")
+	cancel(ErrNoLeader)
+	wantStatus(t, EndOf(ctx), codes.Unavailable, "etcdserver: no leader")
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
-	if got := status.FromContextError(endOf(ctx)).Code(); got != codes.Canceled {
+	if got := status.FromContextError(EndOf(ctx)).Code(); got != codes.Canceled {
 		t.Errorf("end of a cancelled context has code %v", got)
 	}
 }
 
-func TestOnlyTheLockAPINamesAFullDisk(t *testing.T) {
-	etcd := toStatus(router.ErrNoSpace)
-	if sent := status.Convert(etcd).Err(); !errors.Is(sent, errNoSpace) {
-		t.Errorf("etcd's calls return %v", sent)
-	}
-	locks := lockStatus(etcd)
-	if !errors.Is(rpctypes.Error(locks), rpctypes.ErrNoSpace) {
-		t.Errorf("Go clients do not recognize %v", locks)
-	}
-	if body := errorOf(lockStatus(locks)); body.Code != "no_space" || !strings.Contains(body.Error, "disk") {
-		t.Errorf("a full disk: %+v", body)
-	}
-	if body := errorOf(lockStatus(errNoSpace)); body.Error != text(errNoSpace) {
-		t.Errorf("the quota: %+v", body)
+// wantStatus fails the test unless err is a status with this code and text.
+func wantStatus(tb testing.TB, err error, code codes.Code, text string) {
+	tb.Helper()
+	s, ok := status.FromError(err)
+	if !ok || s.Code() != code || s.Message() != text {
+		tb.Errorf("got %v, want code %v and text %q", err, code, text)
 	}
 }

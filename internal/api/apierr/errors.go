@@ -1,4 +1,4 @@
-package api
+package apierr
 
 import (
 	"context"
@@ -32,72 +32,75 @@ import (
 // Status errors that the services return directly. Clients recognize etcd's errors by their text, so those keep etcd's
 // code and text.
 var (
-	errEmptyKey                = rpctypes.ErrGRPCEmptyKey
-	errKeyNotFound             = rpctypes.ErrGRPCKeyNotFound
-	errValueProvided           = rpctypes.ErrGRPCValueProvided
-	errLeaseProvided           = rpctypes.ErrGRPCLeaseProvided
-	errTooManyOps              = rpctypes.ErrGRPCTooManyOps
-	errDuplicateKey            = rpctypes.ErrGRPCDuplicateKey
-	errInvalidSortOption       = rpctypes.ErrGRPCInvalidSortOption
-	errInvalidClientAPIVersion = rpctypes.ErrGRPCInvalidClientAPIVersion
-	errRequestTooLarge         = rpctypes.ErrGRPCRequestTooLarge
-	errLeaseTTLTooLarge        = rpctypes.ErrGRPCLeaseTTLTooLarge
-	errNoSpace                 = rpctypes.ErrGRPCNoSpace
-	errCorrupt                 = rpctypes.ErrGRPCCorrupt
-	errNoLeader                = rpctypes.ErrGRPCNoLeader
-	errNotLeader               = rpctypes.ErrGRPCNotLeader
-	errStopped                 = rpctypes.ErrGRPCStopped
-	errWatchCanceled           = rpctypes.ErrGRPCWatchCanceled
-	errBadLeaderTransferee     = rpctypes.ErrGRPCBadLeaderTransferee
-	errMemberBadURLs           = rpctypes.ErrGRPCMemberBadURLs
-	errForLearner              = rpctypes.ErrGRPCNotSupportedForLearner
-	errDowngradeVersionFormat  = rpctypes.ErrGRPCWrongDowngradeVersionFormat
-	errDowngradeVersionTarget  = rpctypes.ErrGRPCInvalidDowngradeTargetVersion
+	ErrEmptyKey                = rpctypes.ErrGRPCEmptyKey
+	ErrKeyNotFound             = rpctypes.ErrGRPCKeyNotFound
+	ErrValueProvided           = rpctypes.ErrGRPCValueProvided
+	ErrLeaseProvided           = rpctypes.ErrGRPCLeaseProvided
+	ErrTooManyOps              = rpctypes.ErrGRPCTooManyOps
+	ErrDuplicateKey            = rpctypes.ErrGRPCDuplicateKey
+	ErrInvalidSortOption       = rpctypes.ErrGRPCInvalidSortOption
+	ErrInvalidClientAPIVersion = rpctypes.ErrGRPCInvalidClientAPIVersion
+	ErrRequestTooLarge         = rpctypes.ErrGRPCRequestTooLarge
+	ErrLeaseTTLTooLarge        = rpctypes.ErrGRPCLeaseTTLTooLarge
+	ErrNoSpace                 = rpctypes.ErrGRPCNoSpace
+	ErrCorrupt                 = rpctypes.ErrGRPCCorrupt
+	ErrNoLeader                = rpctypes.ErrGRPCNoLeader
+	ErrNotLeader               = rpctypes.ErrGRPCNotLeader
+	ErrStopped                 = rpctypes.ErrGRPCStopped
+	ErrWatchCanceled           = rpctypes.ErrGRPCWatchCanceled
+	ErrBadLeaderTransferee     = rpctypes.ErrGRPCBadLeaderTransferee
+	ErrMemberBadURLs           = rpctypes.ErrGRPCMemberBadURLs
+	ErrForLearner              = rpctypes.ErrGRPCNotSupportedForLearner
+	ErrDowngradeVersionFormat  = rpctypes.ErrGRPCWrongDowngradeVersionFormat
+	ErrDowngradeVersionTarget  = rpctypes.ErrGRPCInvalidDowngradeTargetVersion
 
 	// etcd sends these with code Unknown, whatever code its client library
 	// gives them.
-	errTooManyRequests = unknown("etcdserver: too many requests")
-	errUnknownMethod   = unknown("etcdserver: unknown method")
+	ErrTooManyRequests = Unknown("etcdserver: too many requests")
+	ErrUnknownMethod   = Unknown("etcdserver: unknown method")
 
 	// The errors of a waiter whose queue entry was deleted. Like etcd, Lock and Election send them with code Unknown.
-	errLockLost     = unknown("mutex: session is expired")
-	errCampaignLost = unknown("election: session is expired")
-	errNoLeaderKey  = unknown(`"leader" field must be provided`)
+	ErrLockLost     = Unknown("mutex: session is expired")
+	ErrCampaignLost = Unknown("election: session is expired")
+	ErrNoLeaderKey  = Unknown(`"leader" field must be provided`)
 
-	errStreamSort    = unimplemented("RangeStream does not support custom sort orders")
-	errStreamFilter  = unimplemented("RangeStream does not support revision filters")
-	errSeveralShards = unimplemented(severalShards)
-	errAuthEnabled   = status.Error(codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
-	errPanic         = status.Error(codes.Internal, "latchkey: internal error")
+	ErrStreamSort    = Unimplemented("RangeStream does not support custom sort orders")
+	ErrStreamFilter  = Unimplemented("RangeStream does not support revision filters")
+	errSeveralShards = Unimplemented(severalShards)
+	ErrAuthEnabled   = status.Error(codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
+	ErrPanic         = status.Error(codes.Internal, "latchkey: internal error")
 
 	errTooManyHolds = status.Errorf(codes.ResourceExhausted,
 		"latchkey: the client has too many holds on this lock (at most %d); release some first", lock.MaxHolds)
 	errTooManyWaiters = status.Errorf(codes.ResourceExhausted,
 		"latchkey: too many requests are waiting at this node (at most %d); retry later or at another node", lock.MaxWaiters)
 
-	errNotOneMessage = status.Error(codes.Internal, "latchkey: a unary call must have exactly one complete request message")
+	ErrNotOneMessage = status.Error(codes.Internal, "latchkey: a unary call must have exactly one complete request message")
 	// Not ResourceExhausted, which the gateway sends as 429: a retry cannot succeed.
-	errResponseTooLarge = invalid(
+	errResponseTooLarge = Invalid(
 		"latchkey: the response would be too large for this node, and nothing was changed; request fewer keys or raise --budget-response-bytes")
-	errTooMuchWork = invalid(
+	errTooMuchWork = Invalid(
 		"latchkey: the transaction would read too many keys, and nothing was changed; compare or read smaller ranges, or read them in a separate request")
 
-	errSlowBackup = status.Error(codes.Aborted,
+	ErrSlowBackup = status.Error(codes.Aborted,
 		"latchkey: the backup was aborted because the client stalled or read less than 64 KiB/s; retry over a faster connection")
 
-	errLeaseNotFound = rpctypes.ErrGRPCLeaseNotFound
-	errNoSession     = precondition("latchkey: there is no such session")
+	ErrLeaseNotFound = rpctypes.ErrGRPCLeaseNotFound
+	ErrNoSession     = precondition("latchkey: there is no such session")
 )
 
-// severalShards is the error text for a rejected cross-shard transaction. toStatus appends the shard boundary.
+// ErrMode rejects an unknown lock mode.
+var ErrMode = &lock.FieldError{Field: "mode", Reason: "is neither exclusive nor shared"}
+
+// severalShards is the error text for a rejected cross-shard transaction. Status appends the shard boundary.
 const severalShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node"
 
 // The cancel reasons of a rejected watch. They are sent in the create response, and do not end the stream.
 var (
-	reasonCompacted   = rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted)
-	reasonTooMany     = rpctypes.ErrorDesc(errTooManyRequests)
-	reasonEmptyRange  = "mvcc: watcher range is empty"
-	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
+	ReasonCompacted   = rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted)
+	ReasonTooMany     = rpctypes.ErrorDesc(ErrTooManyRequests)
+	ReasonEmptyRange  = "mvcc: watcher range is empty"
+	ReasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
 // sentinels maps the backend's errors to the status errors that clients see.
@@ -131,7 +134,7 @@ var sentinels = []struct{ is, wire error }{
 	{auth.ErrOldRevision, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrOutdated, rpctypes.ErrGRPCAuthOldRevision},
 	{router.ErrSeveralShards, errSeveralShards},
-	{router.ErrNoSpace, diskFullError{}},
+	{router.ErrNoSpace, DiskFullError{}},
 	{router.ErrShardDown, status.Error(codes.Unavailable,
 		"latchkey: users and roles cannot change while a shard has no leader; nothing was changed; see 'latchkey placement status'")},
 	// The code is not Unavailable, because clientv3 would then retry the Snapshot call silently and forever.
@@ -145,19 +148,19 @@ var sentinels = []struct{ is, wire error }{
 	{system.ErrNotLearner, rpctypes.ErrGRPCMemberNotLearner},
 	{system.ErrLearnerBehind, rpctypes.ErrGRPCLearnerNotReady},
 	// etcd sends these two with code Unknown, too.
-	{system.ErrNotStarted, unknown("etcdserver: re-configuration failed due to not enough started members")},
-	{system.ErrUnhealthy, unknown("etcdserver: unhealthy cluster")},
+	{system.ErrNotStarted, Unknown("etcdserver: re-configuration failed due to not enough started members")},
+	{system.ErrUnhealthy, Unknown("etcdserver: unhealthy cluster")},
 	{system.ErrVersion, precondition("latchkey: " + system.ErrVersion.Error())},
 
-	{lock.ErrNotLeader, unknown("election: not leader")},
-	{lock.ErrNoLeader, unknown("election: no leader")},
+	{lock.ErrNotLeader, Unknown("election: not leader")},
+	{lock.ErrNoLeader, Unknown("election: no leader")},
 	{lock.ErrClosed, rpctypes.ErrGRPCStopped},
 	{lock.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{lock.ErrNotHolder, precondition("latchkey: the client does not hold the lock with this fencing_token")},
 	{lock.ErrUnknownRequest, precondition("latchkey: request_id matches none of the client's holds; the lock was not released")},
 	{lock.ErrTooManyHolds, errTooManyHolds},
 	{lock.ErrTooManyWaiters, errTooManyWaiters},
-	{lock.ErrNoSession, errNoSession},
+	{lock.ErrNoSession, ErrNoSession},
 	{lock.ErrInherited, precondition("latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry")},
 	{lock.ErrOtherMode, precondition("latchkey: the client already holds or awaits this lock with a different mode, permits or of")},
 	{lock.ErrOtherClient, precondition("latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id")},
@@ -168,8 +171,8 @@ var sentinels = []struct{ is, wire error }{
 	{raft.ErrStopped, rpctypes.ErrGRPCStopped},
 	{budget.ErrTooLarge, errResponseTooLarge},
 	{budget.ErrTooMuchWork, errTooMuchWork},
-	{budget.ErrExhausted, errTooManyRequests},
-	{raft.ErrTooManyRequests, errTooManyRequests},
+	{budget.ErrExhausted, ErrTooManyRequests},
+	{raft.ErrTooManyRequests, ErrTooManyRequests},
 	{raft.ErrRequestTooLarge, rpctypes.ErrGRPCRequestTooLarge},
 	// The router retries these until its deadline. Nothing was applied, so the client may retry too.
 	{mvcc.ErrReplaced, rpctypes.ErrGRPCLeaderChanged},
@@ -177,9 +180,9 @@ var sentinels = []struct{ is, wire error }{
 	{raft.ErrNotApplied, rpctypes.ErrGRPCLeaderChanged},
 }
 
-// toStatus converts a backend error to the status that etcd would send, or else to Unknown. Status errors pass
+// Status converts a backend error to the status that etcd would send, or else to Unknown. Status errors pass
 // unchanged. So do context errors, which gRPC converts itself.
-func toStatus(err error) error {
+func Status(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
@@ -191,7 +194,7 @@ func toStatus(err error) error {
 	}
 	var crossShard *router.WideError
 	if errors.As(err, &crossShard) {
-		return unimplemented(severalShards + ": " + crossShard.Where())
+		return Unimplemented(severalShards + ": " + crossShard.Where())
 	}
 	if errors.Is(err, system.ErrLeaving) {
 		return precondition("latchkey: " + strings.TrimPrefix(err.Error(), "system: "))
@@ -207,49 +210,49 @@ func toStatus(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
-	return unknown(err.Error())
+	return Unknown(err.Error())
 }
 
-// lockStatus is toStatus for the Locks service. It names an invalid field in the details, and reports a missing lease
+// LockStatus is Status for the Locks service. It names an invalid field in the details, and reports a missing lease
 // as a missing session.
-func lockStatus(err error) error {
+func LockStatus(err error) error {
 	var wrong *lock.FieldError
 	switch {
 	case errors.As(err, &wrong):
 		return wrongField(wrong)
-	case errors.Is(err, errLeaseNotFound):
-		return errNoSession
+	case errors.Is(err, ErrLeaseNotFound):
+		return ErrNoSession
 	case errors.Is(err, router.ErrNoSpace):
 		return errDiskFull
 	default:
-		return toStatus(err)
+		return Status(err)
 	}
 }
 
-// diskFullError is etcd's errNoSpace on the wire. It keeps its cause, so that lockStatus can tell a full disk from the quota.
-type diskFullError struct{}
+// DiskFullError is etcd's ErrNoSpace on the wire. It keeps its cause, so that LockStatus can tell a full disk from the quota.
+type DiskFullError struct{}
 
 // Error returns etcd's text.
-func (diskFullError) Error() string { return errNoSpace.Error() }
+func (DiskFullError) Error() string { return ErrNoSpace.Error() }
 
 // GRPCStatus returns etcd's status.
-func (diskFullError) GRPCStatus() *status.Status { return status.Convert(errNoSpace) }
+func (DiskFullError) GRPCStatus() *status.Status { return status.Convert(ErrNoSpace) }
 
 // Unwrap returns etcd's error and the cause.
-func (diskFullError) Unwrap() []error { return []error{errNoSpace, router.ErrNoSpace} }
+func (DiskFullError) Unwrap() []error { return []error{ErrNoSpace, router.ErrNoSpace} }
 
-// errDiskFull is the Locks service's form of diskFullError. Only its details name the disk, because released Go clients
+// errDiskFull is the Locks service's form of DiskFullError. Only its details name the disk, because released Go clients
 // recognize the error by its exact message.
-var errDiskFull = withDetails(status.Convert(errNoSpace), &errdetails.LocalizedMessage{
+var errDiskFull = withDetails(status.Convert(ErrNoSpace), &errdetails.LocalizedMessage{
 	Locale: "en", Message: "a disk is nearly full; free or add space on the nodes that 'latchkey check' names",
 })
 
-// explained returns the message of an error, followed by the explanation in its details if it has one.
-func explained(err error) string {
+// Explained returns the message of an error, followed by the explanation in its details if it has one.
+func Explained(err error) string {
 	if detail := detailOf[*errdetails.LocalizedMessage](err); detail != nil {
-		return text(err) + ": " + detail.GetMessage()
+		return Text(err) + ": " + detail.GetMessage()
 	}
-	return text(err)
+	return Text(err)
 }
 
 // wrongField returns the error for a request with an invalid field.
@@ -260,9 +263,9 @@ func wrongField(wrong *lock.FieldError) error {
 	}})
 }
 
-// deadlocked returns the error for a deadlock victim. Only the details name the clients and locks, because a status
+// Deadlocked returns the error for a deadlock victim. Only the details name the clients and locks, because a status
 // message must be short.
-func deadlocked(d *latchkeyv1.Deadlock) error {
+func Deadlocked(d *latchkeyv1.Deadlock) error {
 	s := status.Newf(codes.Aborted, "latchkey: deadlock: %d clients wait for each other", len(d.GetCycle()))
 	return withDetails(s, d)
 }
@@ -276,8 +279,8 @@ func overQuota(over *tenant.ExceededError) error {
 	return withDetails(s, &errdetails.RetryInfo{RetryDelay: durationpb.New(over.RetryAfter)})
 }
 
-// retryDelay returns the delay in an error's details, or 0.
-func retryDelay(err error) time.Duration {
+// RetryDelay returns the delay in an error's details, or 0.
+func RetryDelay(err error) time.Duration {
 	return detailOf[*errdetails.RetryInfo](err).GetRetryDelay().AsDuration()
 }
 
@@ -289,13 +292,16 @@ func withDetails(s *status.Status, details protoadapt.MessageV1) error {
 	return s.Err()
 }
 
-// fieldOf returns the invalid field that a status error names, or "".
-func fieldOf(err error) string {
+// FieldOf returns the invalid field that a status error names, or "".
+func FieldOf(err error) string {
 	if violations := detailOf[*errdetails.BadRequest](err).GetFieldViolations(); len(violations) > 0 {
 		return violations[0].GetField()
 	}
 	return ""
 }
+
+// DeadlockOf returns the wait-for cycle in a status error's details, or nil.
+func DeadlockOf(err error) *latchkeyv1.Deadlock { return detailOf[*latchkeyv1.Deadlock](err) }
 
 // detailOf returns a status error's detail of the given type, or nil.
 func detailOf[Detail any](err error) (detail Detail) {
@@ -312,58 +318,58 @@ func precondition(reason string) error {
 	return status.Error(codes.FailedPrecondition, reason)
 }
 
-// endOf returns the error of a stream whose context has ended: the server's cancellation cause, or the context's error.
-func endOf(ctx context.Context) error {
-	return toStatus(context.Cause(ctx))
+// EndOf returns the error of a stream whose context has ended: the server's cancellation cause, or the context's error.
+func EndOf(ctx context.Context) error {
+	return Status(context.Cause(ctx))
 }
 
-// lockStreamStatus returns the status that ends a lock stream.
-func lockStreamStatus(err error) error {
+// LockStreamStatus returns the status that ends a lock stream.
+func LockStreamStatus(err error) error {
 	switch {
 	case errors.Is(err, callmux.ErrMalformed):
-		return invalid("latchkey: " + err.Error())
+		return Invalid("latchkey: " + err.Error())
 	case errors.Is(err, callmux.ErrLimit):
 		return status.Error(codes.ResourceExhausted, "latchkey: "+err.Error())
 	}
-	return toStatus(err)
+	return Status(err)
 }
 
-// unimplemented returns an Unimplemented status error.
-func unimplemented(reason string) error {
+// Unimplemented returns an Unimplemented status error.
+func Unimplemented(reason string) error {
 	return status.Error(codes.Unimplemented, reason)
 }
 
-// invalid returns an InvalidArgument status error.
-func invalid(reason string) error {
+// Invalid returns an InvalidArgument status error.
+func Invalid(reason string) error {
 	return status.Error(codes.InvalidArgument, reason)
 }
 
-// messageTooLarge is gRPC's error for a message above the limit.
-func messageTooLarge(size, most int64) error {
+// MessageTooLarge is gRPC's error for a message above the limit.
+func MessageTooLarge(size, most int64) error {
 	return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, most)
 }
 
-// undecodable is gRPC's error for a malformed message.
-func undecodable(err error) error {
+// Undecodable is gRPC's error for a malformed message.
+func Undecodable(err error) error {
 	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 }
 
-// unknown returns a status error with code Unknown, which etcd uses for errors that it does not map.
-func unknown(text string) error {
+// Unknown returns a status error with code Unknown, which etcd uses for errors that it does not map.
+func Unknown(text string) error {
 	return status.Error(codes.Unknown, text)
 }
 
-// timedOut reports whether a status says that a shard did not respond in time.
-func timedOut(err error) bool {
+// TimedOut reports whether a status says that a shard did not respond in time.
+func TimedOut(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, rpctypes.ErrGRPCLeaderChanged)
 }
 
-// orNoLeader turns a timeout into "no leader" if this node knows no leader of the system shard. etcd does the
+// OrNoLeader turns a timeout into "no leader" if this node knows no leader of the system shard. etcd does the
 // same for calls that bypass its Raft log, such as renewals. A leaderless data shard does not count, because on
 // this error clientv3 would also close the keepalive channels of leases on healthy shards.
-func orNoLeader(c contract.Cluster, err error) error {
+func OrNoLeader(c contract.Cluster, err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCTimeout) && c.Leader() == 0 {
-		return errNoLeader
+		return ErrNoLeader
 	}
 	return err
 }
@@ -371,8 +377,8 @@ func orNoLeader(c contract.Cluster, err error) error {
 // maxNamedShards bounds the shards in an error's text.
 const maxNamedShards = 8
 
-// withoutLeader appends the shards that have no leader to the text of a timeout.
-func withoutLeader(timeout error, systemShard bool, shards []uint64) error {
+// WithoutLeader appends the shards that have no leader to the text of a timeout.
+func WithoutLeader(timeout error, systemShard bool, shards []uint64) error {
 	var names []string
 	if systemShard {
 		names = append(names, "the system shard")
@@ -387,8 +393,8 @@ func withoutLeader(timeout error, systemShard bool, shards []uint64) error {
 	if len(names) == 0 {
 		return timeout
 	}
-	return status.Errorf(codes.Unavailable, "%s: this node knows no leader of %s; see 'latchkey placement status'", text(timeout), strings.Join(names, ", "))
+	return status.Errorf(codes.Unavailable, "%s: this node knows no leader of %s; see 'latchkey placement status'", Text(timeout), strings.Join(names, ", "))
 }
 
-// text returns the message of an error as a client's library shows it.
-func text(err error) string { return rpctypes.ErrorDesc(err) }
+// Text returns the message of an error as a client's library shows it.
+func Text(err error) string { return rpctypes.ErrorDesc(err) }
