@@ -4,9 +4,12 @@ import (
 	"context"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -93,4 +96,24 @@ func (n *Node) trusted(ctx context.Context, mode contract.Mode, serializable boo
 		}
 	}
 	return mvcc.ErrCorrupt
+}
+
+// suspect reports whether an alarm says that what this node holds may be wrong: it differs from what
+// others hold. A node without others goes on reading, as etcd does.
+func (n *Node) suspect() bool {
+	return n.alarmed(n.member.Roster.Self()) || n.alarmed(verify.WholeCluster)
+}
+
+// singledOut reports whether an alarm names this node, which then serves no gateway. Under an alarm for the
+// whole cluster, gateways refuse reads themselves, and their keepalives must still reach the leaders.
+func (n *Node) singledOut() bool { return n.alarmed(n.member.Roster.Self()) }
+
+// alarmed reports whether there is a CORRUPT alarm for a member of a cluster with several nodes.
+func (n *Node) alarmed(member uint64) bool {
+	for _, a := range n.cluster.State().Alarms {
+		if a.Type == pb.AlarmType_CORRUPT && a.Member == member {
+			return len(n.member.Roster.Nodes()) != 1
+		}
+	}
+	return false
 }

@@ -52,7 +52,7 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 		t.Fatalf("remove one of two nodes with space: %v", err)
 	}
 	for id := range other.node.replicas.Serving() {
-		if !other.node.verifier.check(ctx, id) {
+		if !other.node.verifier.Check(ctx, id) {
 			t.Errorf("the corruption check of shard %d waits for the full node", id)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -93,15 +94,15 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	})
 }
 
-// verify compares this node's data with its peers' if the flags ask for that at startup.
-func (n *Node) verify(ctx context.Context, o *Options) error {
-	n.verifier = newVerifier(n)
+// checkCorruption compares this node's data with its peers' if the flags ask for that at startup.
+func (n *Node) checkCorruption(ctx context.Context, o *Options) error {
+	n.verifier = verify.New(verify.ConfigOf(n.member, n.log))
 	if !o.Config.InitialCorruptCheck {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout(o.Config))
 	defer cancel()
-	return n.verifier.atStart(ctx, o.Config.AutoRepair)
+	return n.verifier.AtStart(ctx, o.Config.AutoRepair)
 }
 
 // startWithOthers starts the background work that involves peers, and waits until the node may serve.
@@ -109,7 +110,11 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	if err := n.dir.SetPredecessor(datadir.Predecessor{}); err != nil { // the node has a cluster
 		return err
 	}
-	n.verifier.start(o.Config)
+	var afterCompaction time.Duration
+	if o.Config.CompactHashCheck {
+		afterCompaction = o.Config.CompactHashCheckTime
+	}
+	n.verifier.Start(o.Config.CorruptCheckTime, afterCompaction)
 	n.followers.Go(func() { n.metrics.ShareLocks(ctx, n.member) })
 	n.followers.Go(func() { n.watchForTwins(ctx) })
 	if err := n.member.Run(ctx); err != nil {

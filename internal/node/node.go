@@ -33,6 +33,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
+	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
@@ -107,7 +108,7 @@ type Node struct {
 	vitals    vitals.Monitor
 	tracer    *tracing.Tracer
 	space     *diskspace.Budget
-	verifier  *verifier
+	verifier  *verify.Verifier
 	journal   *journal
 	backups   backups
 	// preconditions are those of recovery.
@@ -202,7 +203,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
 	guard := func(o *Options) error { return n.checkBootstrap(ctx, o) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
-	verify := func(o *Options) error { return n.verify(ctx, o) }
+	corruption := func(o *Options) error { return n.checkCorruption(ctx, o) }
 	server := func(o *Options) error { return n.openServer(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
@@ -210,7 +211,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		n.waitsFor(metrics.WaitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(metrics.WaitJoin), guard,
 		n.waitsFor(metrics.WaitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,
-		n.waitsFor(metrics.WaitQuorum), shards, verify, server, others,
+		n.waitsFor(metrics.WaitQuorum), shards, corruption, server, others,
 	} {
 		if err := step(&o); err != nil {
 			return n.explain(err)
@@ -409,7 +410,7 @@ func (n *Node) close() error {
 	n.giveUp(ErrStopped)
 	n.followers.Wait()
 	if n.verifier != nil {
-		n.verifier.close()
+		n.verifier.Close()
 	}
 	if n.member != nil {
 		n.member.Close()

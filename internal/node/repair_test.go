@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 	"github.com/latchkey-db/latchkey/system"
@@ -81,7 +82,7 @@ func TestIsDamage(t *testing.T) {
 		syscall.ENOSPC:    false,
 		datadir.ErrFormat: false,
 		datadir.ErrInUse:  false,
-		ErrCorrupt:        false, // no majority may agree
+		verify.ErrCorrupt: false, // no majority may agree
 	} {
 		if isDamage(err) != want {
 			t.Errorf("%v: want %t", err, want)

@@ -21,29 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/node/verify"
 )
-
-func TestJudge(t *testing.T) {
-	for _, tc := range []struct {
-		nodes int
-		sums  map[uint64]uint32
-		want  []uint64
-	}{
-		{3, map[uint64]uint32{1: 7, 2: 7, 3: 7}, nil},
-		{3, map[uint64]uint32{1: 7}, nil},
-		{3, map[uint64]uint32{1: 7, 2: 7, 3: 8}, []uint64{3}},
-		{3, map[uint64]uint32{1: 8, 2: 7, 3: 7}, []uint64{1}},
-		{3, map[uint64]uint32{1: 7, 2: 8}, []uint64{wholeCluster}},
-		{3, map[uint64]uint32{1: 7, 2: 8, 3: 9}, []uint64{wholeCluster}},
-		{2, map[uint64]uint32{1: 7, 2: 8}, []uint64{wholeCluster}},
-		{4, map[uint64]uint32{1: 7, 2: 7, 3: 8, 4: 8}, []uint64{wholeCluster}},
-		{5, map[uint64]uint32{1: 7, 2: 8, 3: 7, 4: 9, 5: 7}, []uint64{2, 4}},
-	} {
-		if got := judge(tc.nodes, tc.sums); !slices.Equal(got, tc.want) {
-			t.Errorf("of %d nodes with %v: %v, want %v", tc.nodes, tc.sums, got, tc.want)
-		}
-	}
-}
 
 // openState opens the state of a machine whose node is stopped.
 func (m *machine) openState(t *testing.T) *pebble.DB {
@@ -166,6 +145,30 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 	}
 }
 
+// comparison is the result of a corruption check.
+type comparison struct {
+	// nodes is the number of replicas if all of them took part, and otherwise 0.
+	nodes    int
+	accused  []uint64
+	warnings string
+}
+
+// compareShard runs the corruption check of a shard, and records its alarms instead of raising them.
+func compareShard(t *testing.T, c verify.Config, id uint64) (got comparison) {
+	t.Helper()
+	var log bytes.Buffer
+	c.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	c.Raise = func(_ context.Context, member uint64) error {
+		got.accused = append(got.accused, member)
+		return nil
+	}
+	if verify.New(c).Check(t.Context(), id) {
+		got.nodes = len(c.Nodes(id))
+	}
+	got.warnings = log.String()
+	return got
+}
+
 // A node compares one kind of hash, whether or not it has seen the version rise, and finds damage with either kind.
 func TestCorruptionCheckWithJournal(t *testing.T) {
 	t.Parallel()
@@ -175,17 +178,19 @@ func TestCorruptionCheckWithJournal(t *testing.T) {
 	compare := func(when string, format int, want ...uint64) {
 		t.Helper()
 		for _, m := range c.machines {
-			until(t, "the version to rise", m.node.verifier.journals)
+			until(t, "the version to rise", verify.ConfigOf(m.node.member, nil).Journals)
 		}
 		for _, seen := range []bool{false, true} {
-			v := newVerifier(first.node)
-			v.journals = func() bool { return seen }
-			for id := range v.shards() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				sums, _, err := v.compareAll(ctx, id)
-				cancel()
-				if err != nil || len(sums) != 3 || !slices.Equal(judge(3, sums), want) {
-					t.Fatalf("%s, version seen %v: %v, %v", when, seen, sums, err)
+			cfg := verify.ConfigOf(first.node.member, nil)
+			cfg.Journals = func() bool { return seen }
+			for id := range cfg.Shards() {
+				var got comparison
+				until(t, "all nodes to take part", func() bool {
+					got = compareShard(t, cfg, id)
+					return got.nodes == 3
+				})
+				if !slices.Equal(got.accused, want) {
+					t.Fatalf("%s, version seen %v: %+v", when, seen, got)
 				}
 			}
 		}
@@ -242,7 +247,7 @@ func TestInitialCorruptCheck(t *testing.T) {
 	c.stop(odd)
 	odd.falsify(t, "right-h", "wrong-h")
 	const gate = "--feature-gates=InitialCorruptCheck=true"
-	if err := odd.launch(nil, gate); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "replace the node") {
+	if err := odd.launch(nil, gate); !errors.Is(err, verify.ErrCorrupt) || !strings.Contains(err.Error(), "replace the node") {
 		t.Errorf("it starts: %v", err)
 	}
 	if got := fine.corrupt(); len(got) > 0 {
@@ -279,7 +284,7 @@ func TestCompactHashCheck(t *testing.T) {
 			c.start(odd)
 			for _, m := range c.machines {
 				for id := range m.node.replicas.Serving() {
-					m.node.verifier.check(t.Context(), id)
+					m.node.verifier.Check(t.Context(), id)
 				}
 			}
 			c.named(odd)
@@ -326,14 +331,11 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 			for began := time.Now(); ctx.Err() == nil && (compared < minCompared || time.Since(began) < minComparing); {
 				for _, m := range c.machines {
 					for id := range m.node.replicas.Serving() {
-						sums, at, err := m.node.verifier.compare(t.Context(), id)
-						if err != nil {
-							t.Errorf("compare shard %d: %v", id, err)
+						got := compareShard(t, verify.ConfigOf(m.node.member, nil), id)
+						if got.accused != nil || got.warnings != "" {
+							t.Fatalf("shard %d: %+v", id, got)
 						}
-						if odd := judge(3, sums); odd != nil {
-							t.Fatalf("shard %d at %+v: %x, %v", id, at, odd, sums)
-						}
-						if len(sums) == 3 {
+						if got.nodes == 3 {
 							compared++
 						}
 					}
