@@ -3,9 +3,6 @@
 package node
 
 import (
-	"crypto/ecdsa"
-	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
@@ -13,44 +10,35 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-)
 
-// reissue signs a changed copy of a new certificate.
-func (a *authority) reissue(change func(*x509.Certificate)) tls.Certificate {
-	c := a.issue("node", 2*time.Hour)
-	change(c.Leaf)
-	der, err := x509.CreateCertificate(rand.Reader, c.Leaf, a.cert, c.PrivateKey.(*ecdsa.PrivateKey).Public(), a.key)
-	check(a.t, err)
-	c.Certificate = [][]byte{der}
-	return c
-}
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
+)
 
 // tlsCluster is a cluster with peer TLS. Its files include the certificates "elsewhere", which names
 // another address, and "serving", which does not allow client authentication.
 type tlsCluster struct {
 	*cluster
-	*files
+	*testcert.Files
 }
 
 func newTLSCluster(t *testing.T, size int) tlsCluster {
 	t.Helper()
-	c := tlsCluster{newCluster(t, size), newFiles(t)}
-	writePair(t, c.path("elsewhere"), c.ca.reissue(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, []net.IP{{192, 0, 2, 1}} }))
-	writePair(t, c.path("serving"), c.ca.reissue(func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }))
+	c := tlsCluster{newCluster(t, size), testcert.NewFiles(t)}
+	testcert.WritePair(t, c.Path("elsewhere"), c.CA.Reissue(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, []net.IP{{192, 0, 2, 1}} }))
+	testcert.WritePair(t, c.Path("serving"), c.CA.Reissue(func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }))
 	c.secured(c.tlsFlags)
 	return c
 }
 
 func (c tlsCluster) tlsFlags(*machine) []string {
-	return []string{"--peer-cert-file", c.path("server.pem"), "--peer-key-file", c.path("server.key"), "--peer-trusted-ca-file", c.path("ca.pem")}
+	return []string{"--peer-cert-file", c.Path("server.pem"), "--peer-key-file", c.Path("server.key"), "--peer-trusted-ca-file", c.Path("ca.pem")}
 }
 
 // showing returns the flags for a node's outgoing certificate.
 func (c tlsCluster) showing(name string) []string {
-	return []string{"--peer-client-cert-file", c.path(name + ".pem"), "--peer-client-key-file", c.path(name + ".key")}
+	return []string{"--peer-client-cert-file", c.Path(name + ".pem"), "--peer-client-key-file", c.Path(name + ".key")}
 }
 
 // awaitRejection starts a node and stops it when a log has the text. The node must not exit by itself.

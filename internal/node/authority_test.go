@@ -11,23 +11,24 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
 // The steps of docs/security.md. After each changed file, all nodes can open new connections to each other.
 func TestAuthorityRotation(t *testing.T) {
 	t.Parallel()
-	c, dir, old, next := newCluster(t, 3, secretToken), t.TempDir(), newAuthority(t, "old"), newAuthority(t, "next")
-	trust := func(m *machine, authorities ...*authority) {
+	c, dir, old, next := newCluster(t, 3, secretToken), t.TempDir(), testcert.NewAuthority(t, "old"), testcert.NewAuthority(t, "next")
+	trust := func(m *machine, authorities ...*testcert.Authority) {
 		var bundle []byte
 		for _, a := range authorities {
-			bundle = append(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.cert.Raw})...)
+			bundle = append(bundle, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.Cert.Raw})...)
 		}
-		write(t, filepath.Join(dir, m.name+".ca"), bundle)
+		testcert.Write(t, filepath.Join(dir, m.name+".ca"), bundle)
 	}
 	c.secured(func(m *machine) []string {
 		pair := filepath.Join(dir, m.name)
 		trust(m, old)
-		writePair(t, pair, old.issue(m.name, 2*time.Hour))
+		testcert.WritePair(t, pair, old.Issue(m.name, 2*time.Hour))
 		return []string{"--peer-cert-file", pair + ".pem", "--peer-key-file", pair + ".key", "--peer-trusted-ca-file", pair + ".ca"}
 	})
 	c.start(c.machines...)
@@ -41,7 +42,7 @@ func TestAuthorityRotation(t *testing.T) {
 	began := time.Now()
 	for _, step := range []func(*machine){
 		func(m *machine) { trust(m, old, next) },
-		func(m *machine) { writePair(t, filepath.Join(dir, m.name), next.issue(m.name, 2*time.Hour)) },
+		func(m *machine) { testcert.WritePair(t, filepath.Join(dir, m.name), next.Issue(m.name, 2*time.Hour)) },
 		func(m *machine) { trust(m, next) },
 	} {
 		for _, m := range c.machines {
@@ -52,10 +53,10 @@ func TestAuthorityRotation(t *testing.T) {
 			}
 		}
 	}
-	for _, a := range []*authority{old, next} {
-		client := &tls.Config{RootCAs: next.pool(), Certificates: []tls.Certificate{a.issue("node", 2*time.Hour)}}
+	for _, a := range []*testcert.Authority{old, next} {
+		client := &tls.Config{RootCAs: next.Pool(), Certificates: []tls.Certificate{a.Issue("node", 2*time.Hour)}}
 		if err := connect(func() (*tls.Config, error) { return client, nil }, first); (err == nil) != (a == next) {
-			t.Errorf("a certificate of the %s CA: %v", a.cert.Subject.CommonName, err)
+			t.Errorf("a certificate of the %s CA: %v", a.Cert.Subject.CommonName, err)
 		}
 	}
 	took := time.Since(began)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -144,10 +145,10 @@ func TestAutoNodeJoinsARestoredCluster(t *testing.T) {
 
 func TestAutoJoinWithACertificate(t *testing.T) {
 	t.Parallel()
-	c, dir, ca := newCluster(t, 2), t.TempDir(), newAuthority(t, "ca")
+	c, dir, ca := newCluster(t, 2), t.TempDir(), testcert.NewAuthority(t, "ca")
 	pair := filepath.Join(dir, "node")
-	writePEM(t, pair+".ca", "CERTIFICATE", ca.cert.Raw)
-	writePair(t, pair, ca.issue("node", 2*time.Hour))
+	testcert.WritePEM(t, pair+".ca", "CERTIFICATE", ca.Cert.Raw)
+	testcert.WritePair(t, pair, ca.Issue("node", 2*time.Hour))
 	c.secured(func(*machine) []string {
 		return []string{stateAuto, "--peer-cert-file", pair + ".pem", "--peer-key-file", pair + ".key", "--peer-trusted-ca-file", pair + ".ca"}
 	})

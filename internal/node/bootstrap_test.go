@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -120,10 +121,10 @@ func TestNewNodesFormNoTwin(t *testing.T) {
 			m.flags = flags
 		}},
 		{"peer TLS", 1, 3, func(c *cluster, _, _ []*machine) {
-			dir, ca := c.t.TempDir(), newAuthority(c.t, "ca")
-			writePEM(c.t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", ca.cert.Raw)
+			dir, ca := c.t.TempDir(), testcert.NewAuthority(c.t, "ca")
+			testcert.WritePEM(c.t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", ca.Cert.Raw)
 			pair := filepath.Join(dir, "node")
-			writePair(c.t, pair, ca.issue("node", 2*time.Hour))
+			testcert.WritePair(c.t, pair, ca.Issue("node", 2*time.Hour))
 			c.secured(func(*machine) []string {
 				return []string{
 					"--peer-cert-file", pair + ".pem", "--peer-key-file", pair + ".key",

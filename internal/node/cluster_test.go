@@ -28,7 +28,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // machine is what a node of a cluster runs on.
 type machine struct {
@@ -424,12 +432,12 @@ func (c *cluster) secured(fn func(m *machine) []string) {
 func TestNodesOverTLS(t *testing.T) {
 	t.Parallel() // most of the time it waits
 	dir := t.TempDir()
-	ca, other := newAuthority(t, "ca"), newAuthority(t, "other")
-	writePEM(t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", ca.cert.Raw)
+	ca, other := testcert.NewAuthority(t, "ca"), testcert.NewAuthority(t, "other")
+	testcert.WritePEM(t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", ca.Cert.Raw)
 	c := newCluster(t, 3)
 	c.secured(func(m *machine) []string {
 		pair := filepath.Join(dir, m.name)
-		writePair(t, pair, ca.issue(m.name, 2*time.Hour))
+		testcert.WritePair(t, pair, ca.Issue(m.name, 2*time.Hour))
 		return []string{
 			"--peer-cert-file", pair + ".pem", "--peer-key-file", pair + ".key", "--peer-trusted-ca-file", filepath.Join(dir, "ca.pem"),
 			"--peer-client-cert-auth", "--peer-cert-allowed-cn", "n0,n1,n2",
@@ -441,8 +449,8 @@ func TestNodesOverTLS(t *testing.T) {
 	odd := c.machines[2]
 	c.stop(odd)
 	pair := filepath.Join(dir, "odd")
-	for _, cert := range []tls.Certificate{other.issue("n2", 2*time.Hour), ca.issue("n3", 2*time.Hour)} {
-		writePair(t, pair, cert)
+	for _, cert := range []tls.Certificate{other.Issue("n2", 2*time.Hour), ca.Issue("n3", 2*time.Hour)} {
+		testcert.WritePair(t, pair, cert)
 		stop := make(chan struct{})
 		ended := make(chan error)
 		go func() { ended <- odd.launch(stop, "--peer-cert-file", pair+".pem", "--peer-key-file", pair+".key") }()

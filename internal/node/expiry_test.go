@@ -1,28 +1,18 @@
 package node
 
 import (
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
-// expiringIn returns the authority with a certificate that parent has signed, and that is valid for some days.
-func (a *authority) expiringIn(days int, parent *authority) *authority {
-	template := *a.cert
-	template.NotAfter = time.Now().Add(time.Duration(days) * 24 * time.Hour)
-	der, err := x509.CreateCertificate(rand.Reader, &template, parent.cert, a.key.Public(), parent.key)
-	check(a.t, err)
-	cert, err := x509.ParseCertificate(der)
-	check(a.t, err)
-	return &authority{a.t, a.key, cert, a.next}
-}
-
 func TestExpiryCoversChainsAndAuthorities(t *testing.T) {
-	f := newFiles(t)
-	root := func(days int) *x509.Certificate { return f.ca.expiringIn(days, f.ca).cert }
-	other := func(days int) *x509.Certificate { return f.other.expiringIn(days, f.other).cert }
+	f := testcert.NewFiles(t)
+	root := func(days int) *x509.Certificate { return f.CA.ExpiringIn(days, f.CA).Cert }
+	other := func(days int) *x509.Certificate { return f.Other.ExpiringIn(days, f.Other).Cert }
 	bundle := func(certs ...*x509.Certificate) (text []byte) {
 		for _, c := range certs {
 			text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
@@ -42,13 +32,13 @@ func TestExpiryCoversChainsAndAuthorities(t *testing.T) {
 		"the issuer has expired":  {bundle(root(-2), other(900)), 800, -2},
 		"the only CA has expired": {bundle(other(-2)), 800, -2},
 	} {
-		issuer := newAuthority(t, "intermediate").expiringIn(c.intermediate, f.ca)
-		leaf := issuer.issue("node", 365*24*time.Hour)
-		writePair(t, f.path("node"), leaf)
-		f.settings.CertFile, f.settings.KeyFile = f.path("node.pem"), f.path("node.key")
-		write(t, f.settings.CertFile, bundle(leaf.Leaf, issuer.cert))
-		write(t, f.settings.TrustedCAFile, c.trusted)
-		n, _ := peerTLSOf(t, f.settings)
+		issuer := testcert.NewAuthority(t, "intermediate").ExpiringIn(c.intermediate, f.CA)
+		leaf := issuer.Issue("node", 365*24*time.Hour)
+		testcert.WritePair(t, f.Path("node"), leaf)
+		f.Settings.CertFile, f.Settings.KeyFile = f.Path("node.pem"), f.Path("node.key")
+		testcert.Write(t, f.Settings.CertFile, bundle(leaf.Leaf, issuer.Cert))
+		testcert.Write(t, f.Settings.TrustedCAFile, c.trusted)
+		n, _ := peerTLSOf(t, f.Settings)
 		left := time.Until(time.Unix(int64(expiries(t, n)["peer"]), 0))
 		if days := int(left.Round(24*time.Hour).Hours() / 24); days != c.want {
 			t.Errorf("%s: %d days are left, want %d", name, days, c.want)

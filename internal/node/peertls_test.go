@@ -11,23 +11,24 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
 // The key becomes usable without a new size or time, as it does after a chmod.
 func TestReloadIsRetried(t *testing.T) {
-	f := newFiles(t)
-	g := greet(t, f.settings)
-	client := f.client(f.ca.issue("ann", 2*time.Hour))
-	next := f.ca.issue("server", 2*time.Hour)
-	writePair(t, f.path("server"), next)
-	key, err := os.ReadFile(f.settings.KeyFile)
+	f := testcert.NewFiles(t)
+	g := greet(t, f.Settings)
+	client := f.Client(f.CA.Issue("ann", 2*time.Hour))
+	next := f.CA.Issue("server", 2*time.Hour)
+	testcert.WritePair(t, f.Path("server"), next)
+	key, err := os.ReadFile(f.Settings.KeyFile)
 	check(t, err)
 	for _, step := range []struct {
 		key  []byte
 		want tls.Certificate
-	}{{make([]byte, len(key)), f.server}, {key, next}} {
-		check(t, os.WriteFile(f.settings.KeyFile, step.key, 0o600))
-		check(t, os.Chtimes(f.settings.KeyFile, time.Unix(0, 1), time.Unix(0, 1)))
+	}{{make([]byte, len(key)), f.Server}, {key, next}} {
+		check(t, os.WriteFile(f.Settings.KeyFile, step.key, 0o600))
+		check(t, os.Chtimes(f.Settings.KeyFile, time.Unix(0, 1), time.Unix(0, 1)))
 		state, err := g.call(client)
 		check(t, err)
 		if got := state.PeerCertificates[0]; !got.Equal(step.want.Leaf) {
@@ -37,10 +38,10 @@ func TestReloadIsRetried(t *testing.T) {
 }
 
 func TestGarbageAuthorityIsNotLoaded(t *testing.T) {
-	f := newFiles(t)
-	g := greet(t, f.settings)
-	write(t, f.settings.TrustedCAFile, []byte("garbage"))
-	g.want("after the CA file broke", f.client(f.ca.issue("ann", 2*time.Hour)), "")
+	f := testcert.NewFiles(t)
+	g := greet(t, f.Settings)
+	testcert.Write(t, f.Settings.TrustedCAFile, []byte("garbage"))
+	g.want("after the CA file broke", f.Client(f.CA.Issue("ann", 2*time.Hour)), "")
 	if !strings.Contains(g.log.String(), "contains no CA certificate") {
 		t.Errorf("the log: %s", g.log)
 	}
@@ -56,11 +57,11 @@ func peerTLSOf(t *testing.T, settings config.TLS) (*Node, peerTLS) {
 }
 
 func TestOutgoingPeerConnections(t *testing.T) {
-	f := newFiles(t)
-	g := greet(t, f.settings)
-	writePair(t, f.path("own"), f.ca.issue("own", 2*time.Hour))
-	f.ca.revoke(f.path("crl"))
-	_, secure := peerTLSOf(t, config.TLS{CertFile: f.path("own.pem"), KeyFile: f.path("own.key"), TrustedCAFile: f.path("ca.pem"), CRLFile: f.path("crl")})
+	f := testcert.NewFiles(t)
+	g := greet(t, f.Settings)
+	testcert.WritePair(t, f.Path("own"), f.CA.Issue("own", 2*time.Hour))
+	f.CA.Revoke(f.Path("crl"))
+	_, secure := peerTLSOf(t, config.TLS{CertFile: f.Path("own.pem"), KeyFile: f.Path("own.key"), TrustedCAFile: f.Path("ca.pem"), CRLFile: f.Path("crl")})
 	dial := func(what, fault string) {
 		t.Helper()
 		client, err := secure.dialing()
@@ -69,21 +70,21 @@ func TestOutgoingPeerConnections(t *testing.T) {
 		g.want(what, client, fault)
 	}
 	dial("a good peer", "")
-	write(t, f.path("own.key"), []byte("broken"))
+	testcert.Write(t, f.Path("own.key"), []byte("broken"))
 	dial("with a broken key file", "")
-	f.ca.revoke(f.path("crl"), f.server)
+	f.CA.Revoke(f.Path("crl"), f.Server)
 	dial("a revoked peer", "revoked")
 }
 
 func TestPeerAuthorityIsReloaded(t *testing.T) {
-	f := newFiles(t)
-	_, secure := peerTLSOf(t, f.settings)
-	writePEM(t, f.path("ca.pem"), "CERTIFICATE", f.other.cert.Raw)
+	f := testcert.NewFiles(t)
+	_, secure := peerTLSOf(t, f.Settings)
+	testcert.WritePEM(t, f.Path("ca.pem"), "CERTIFICATE", f.Other.Cert.Raw)
 	serving, err := secure.serving.GetConfigForClient(nil)
 	check(t, err)
 	dialing, err := secure.dialing()
 	check(t, err)
-	if !serving.ClientCAs.Equal(f.other.pool()) || !dialing.RootCAs.Equal(f.other.pool()) {
+	if !serving.ClientCAs.Equal(f.Other.Pool()) || !dialing.RootCAs.Equal(f.Other.Pool()) {
 		t.Error("the previous CA is still trusted")
 	}
 }
@@ -105,19 +106,19 @@ func expiries(t *testing.T, n *Node) map[string]float64 {
 }
 
 func TestCertificateExpiryMetric(t *testing.T) {
-	f := newFiles(t)
-	shown := f.ca.issue("shown", 90*time.Minute)
-	writePair(t, f.path("shown"), shown)
-	settings := f.settings
-	settings.ShownCertFile, settings.ShownKeyFile = f.path("shown.pem"), f.path("shown.key")
+	f := testcert.NewFiles(t)
+	shown := f.CA.Issue("shown", 90*time.Minute)
+	testcert.WritePair(t, f.Path("shown"), shown)
+	settings := f.Settings
+	settings.ShownCertFile, settings.ShownKeyFile = f.Path("shown.pem"), f.Path("shown.key")
 	n, _ := peerTLSOf(t, settings)
 	if got := expiries(t, n); got["peer"] != float64(shown.Leaf.NotAfter.Unix()) || !math.IsInf(got["client"], 1) {
 		t.Errorf("with peer TLS only: %v", got)
 	}
 	n.listeners = []listener{{secure: true}}
-	check(t, n.openTLS(&Options{Config: &config.Config{ClientTLS: f.settings}, Log: slog.New(slog.DiscardHandler)}))
-	writePair(t, f.path("shown"), f.ca.issue("shown", 9*time.Hour))
-	if got, want := expiries(t, n), float64(f.server.Leaf.NotAfter.Unix()); got["peer"] != want || got["client"] != want {
+	check(t, n.openTLS(&Options{Config: &config.Config{ClientTLS: f.Settings}, Log: slog.New(slog.DiscardHandler)}))
+	testcert.WritePair(t, f.Path("shown"), f.CA.Issue("shown", 9*time.Hour))
+	if got, want := expiries(t, n), float64(f.Server.Leaf.NotAfter.Unix()); got["peer"] != want || got["client"] != want {
 		t.Errorf("after a renewal: %v, want %v", got, want)
 	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
 const clusterToken = "a-token-that-no-page-shows"
@@ -28,7 +29,7 @@ const clusterToken = "a-token-that-no-page-shows"
 // guarded is a node with authentication and the users root and ann, who has no role. It serves
 // TLS with client certificates at one address, and plain text at another.
 type guarded struct {
-	*files
+	*testcert.Files
 
 	t             *testing.T
 	secure, plain string
@@ -39,13 +40,13 @@ func startGuarded(t *testing.T) *guarded {
 	t.Helper()
 	addrs, err := freeport.Addrs(3)
 	check(t, err)
-	g := &guarded{files: newFiles(t), t: t, secure: addrs[0], plain: addrs[1]}
-	write(t, g.path("jwt"), []byte("signing key"))
+	g := &guarded{Files: testcert.NewFiles(t), t: t, secure: addrs[0], plain: addrs[1]}
+	testcert.Write(t, g.Path("jwt"), []byte("signing key"))
 	urls, m := "https://"+g.secure+",http://"+g.plain, &machine{}
 	c, err := config.Parse([]string{
 		"--listen-client-urls", urls, "--advertise-client-urls", urls, "--listen-peer-urls", "http://" + addrs[2], "--bcrypt-cost=4",
-		"--cert-file", g.path("server.pem"), "--key-file", g.path("server.key"), "--trusted-ca-file", g.path("ca.pem"), "--client-cert-auth",
-		"--auth-token", "jwt,sign-method=HS256,priv-key=" + g.path("jwt"), "--initial-cluster-token", clusterToken,
+		"--cert-file", g.Path("server.pem"), "--key-file", g.Path("server.key"), "--trusted-ca-file", g.Path("ca.pem"), "--client-cert-auth",
+		"--auth-token", "jwt,sign-method=HS256,priv-key=" + g.Path("jwt"), "--initial-cluster-token", clusterToken,
 		"--cors=http://allowed.test", "--host-whitelist=127.0.0.1", "--data-dir=/data",
 	}, nil)
 	check(t, err)
@@ -64,7 +65,7 @@ func startGuarded(t *testing.T) *guarded {
 
 // dial connects with a certificate for a common name.
 func (g *guarded) dial(name string) *grpc.ClientConn {
-	conn, err := grpc.NewClient(g.secure, grpc.WithTransportCredentials(credentials.NewTLS(g.client(g.ca.issue(name, 2*time.Hour)))))
+	conn, err := grpc.NewClient(g.secure, grpc.WithTransportCredentials(credentials.NewTLS(g.Client(g.CA.Issue(name, 2*time.Hour)))))
 	check(g.t, err)
 	g.t.Cleanup(func() { conn.Close() })
 	return conn
@@ -101,7 +102,7 @@ func TestSecurityPage(t *testing.T) {
 	g.checkAnonymousPages()
 	g.checkBrowsers()
 	for range 3 {
-		if status, _ := g.request(g.client(g.ca.issue("ann", time.Minute)), "https://"+g.secure+"/version", ""); status != 0 {
+		if status, _ := g.request(g.Client(g.CA.Issue("ann", time.Minute)), "https://"+g.secure+"/version", ""); status != 0 {
 			t.Errorf("an expired certificate got status %d", status)
 		}
 	}
@@ -133,7 +134,7 @@ func (g *guarded) checkCredentials() {
 		"/v3/kv/put":            `{"key":"aw=="}`,
 		"/api/v1/locks/acquire": `{"lock_key":"k","client_id":"c","lease_time_ms":10000}`,
 	} {
-		if _, text := g.request(g.client(g.ca.issue("root", 2*time.Hour)), "https://"+g.secure+path, body); !strings.Contains(text, "does not accept a client certificate's common name") {
+		if _, text := g.request(g.Client(g.CA.Issue("root", 2*time.Hour)), "https://"+g.secure+path, body); !strings.Contains(text, "does not accept a client certificate's common name") {
 			t.Errorf("%s with root's certificate and no token: %s", path, text)
 		}
 	}

@@ -2,128 +2,21 @@ package node
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
-
-// authority signs certificates.
-type authority struct {
-	t    *testing.T
-	key  *ecdsa.PrivateKey
-	cert *x509.Certificate
-	next int64
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func newAuthority(t *testing.T, name string) *authority {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, SubjectKeyId: []byte(name),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	check(t, err)
-	cert, err := x509.ParseCertificate(der)
-	check(t, err)
-	return &authority{t, key, cert, 2}
-}
-
-// issue signs a certificate that is valid for the time, counted from an hour ago.
-func (a *authority) issue(name string, valid time.Duration) tls.Certificate {
-	a.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(a.t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(a.next), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name + ".example"},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(valid - time.Hour),
-		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	a.next++
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
-	check(a.t, err)
-	leaf, err := x509.ParseCertificate(der)
-	check(a.t, err)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
-}
-
-// revoke writes the list of these certificates to a file.
-func (a *authority) revoke(file string, certs ...tls.Certificate) {
-	a.t.Helper()
-	list := &x509.RevocationList{Number: big.NewInt(a.next), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(time.Hour)}
-	for _, c := range certs {
-		list.RevokedCertificateEntries = append(list.RevokedCertificateEntries,
-			x509.RevocationListEntry{SerialNumber: c.Leaf.SerialNumber, RevocationTime: time.Now()})
-	}
-	der, err := x509.CreateRevocationList(rand.Reader, list, a.cert, a.key)
-	check(a.t, err)
-	check(a.t, os.WriteFile(file, der, 0o600))
-}
-
-func (a *authority) pool() *x509.CertPool {
-	p := x509.NewCertPool()
-	p.AddCert(a.cert)
-	return p
-}
-
-func writePEM(t *testing.T, file, kind string, der []byte) {
-	t.Helper()
-	write(t, file, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-}
-
-// written counts the writes of all files.
-var written atomic.Int64
-
-// write writes a file whose time of change differs from any before, however short
-// ago that was.
-func write(t *testing.T, file string, content []byte) {
-	t.Helper()
-	check(t, os.WriteFile(file, content, 0o600))
-	at := time.Unix(written.Add(1), 0)
-	check(t, os.Chtimes(file, at, at))
-}
-
-// writePair writes a certificate and its key to <name>.pem and <name>.key.
-func writePair(t *testing.T, name string, c tls.Certificate) {
-	t.Helper()
-	key, ok := c.PrivateKey.(*ecdsa.PrivateKey)
-	if !ok {
-		t.Fatal("not an ECDSA key")
-	}
-	der, err := x509.MarshalECPrivateKey(key)
-	check(t, err)
-	writePEM(t, name+".key", "EC PRIVATE KEY", der)
-	writePEM(t, name+".pem", "CERTIFICATE", c.Certificate[0])
-}
 
 // greeter greets everybody whose handshake is good.
 type greeter struct {
@@ -179,82 +72,57 @@ func (g *greeter) want(what string, client *tls.Config, fault string) {
 	}
 }
 
-// files are the authorities and certificates of a test.
-type files struct {
-	dir       string
-	ca, other *authority
-	server    tls.Certificate
-	settings  config.TLS
-}
-
-func newFiles(t *testing.T) *files {
-	t.Helper()
-	f := &files{dir: t.TempDir(), ca: newAuthority(t, "ca"), other: newAuthority(t, "other")}
-	f.server = f.ca.issue("server", 2*time.Hour)
-	writePair(t, f.path("server"), f.server)
-	writePEM(t, f.path("ca.pem"), "CERTIFICATE", f.ca.cert.Raw)
-	f.settings = config.TLS{CertFile: f.path("server.pem"), KeyFile: f.path("server.key"), TrustedCAFile: f.path("ca.pem")}
-	return f
-}
-
-func (f *files) path(name string) string { return filepath.Join(f.dir, name) }
-
-// client returns a client that trusts the authority and shows the certificates.
-func (f *files) client(certs ...tls.Certificate) *tls.Config {
-	return &tls.Config{RootCAs: f.ca.pool(), ServerName: "server.example", Certificates: certs}
-}
-
 func TestClientCertificates(t *testing.T) {
-	f := newFiles(t)
-	g := greet(t, f.settings)
-	good := f.ca.issue("ann", 2*time.Hour)
-	g.want("good", f.client(good), "")
-	g.want("none", f.client(), "certificate required")
-	g.want("expired", f.client(f.ca.issue("ann", time.Minute)), "expired certificate")
-	g.want("of another authority", f.client(f.other.issue("ann", 2*time.Hour)), "certificate")
+	f := testcert.NewFiles(t)
+	g := greet(t, f.Settings)
+	good := f.CA.Issue("ann", 2*time.Hour)
+	g.want("good", f.Client(good), "")
+	g.want("none", f.Client(), "certificate required")
+	g.want("expired", f.Client(f.CA.Issue("ann", time.Minute)), "expired certificate")
+	g.want("of another authority", f.Client(f.Other.Issue("ann", 2*time.Hour)), "certificate")
 
-	stranger := f.client(good)
-	stranger.RootCAs = f.other.pool()
+	stranger := f.Client(good)
+	stranger.RootCAs = f.Other.Pool()
 	g.want("server of another authority", stranger, "unknown authority")
 
-	open := f.settings
+	open := f.Settings
 	open.TrustedCAFile = ""
-	greet(t, open).want("nobody asks", f.client(), "")
+	greet(t, open).want("nobody asks", f.Client(), "")
 }
 
 func TestAllowedNames(t *testing.T) {
-	f := newFiles(t)
-	ann, bob := f.ca.issue("ann", 2*time.Hour), f.ca.issue("bob", 2*time.Hour)
-	names, hosts := f.settings, f.settings
+	f := testcert.NewFiles(t)
+	ann, bob := f.CA.Issue("ann", 2*time.Hour), f.CA.Issue("bob", 2*time.Hour)
+	names, hosts := f.Settings, f.Settings
 	names.AllowedCNs = []string{"eve", "ann"}
 	hosts.AllowedHostnames = []string{"eve.example", "ann.example"}
 	for _, settings := range []config.TLS{names, hosts} {
 		g := greet(t, settings)
-		g.want("ann", f.client(ann), "")
-		g.want("bob", f.client(bob), "bad certificate")
+		g.want("ann", f.Client(ann), "")
+		g.want("bob", f.Client(bob), "bad certificate")
 	}
 }
 
 func TestRevocation(t *testing.T) {
-	f := newFiles(t)
-	ann, bob := f.ca.issue("ann", 2*time.Hour), f.ca.issue("bob", 2*time.Hour)
-	settings := f.settings
-	settings.CRLFile = f.path("crl")
+	f := testcert.NewFiles(t)
+	ann, bob := f.CA.Issue("ann", 2*time.Hour), f.CA.Issue("bob", 2*time.Hour)
+	settings := f.Settings
+	settings.CRLFile = f.Path("crl")
 	if _, err := newCertificates(mustInfo(t, settings), slog.New(slog.DiscardHandler)).serving(); err == nil {
 		t.Error("served without the list")
 	}
-	f.ca.revoke(settings.CRLFile, bob)
+	f.CA.Revoke(settings.CRLFile, bob)
 	g := greet(t, settings)
 	// A session that could be resumed does not help a certificate that is revoked.
-	client := f.client(ann)
+	client := f.Client(ann)
 	client.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 	g.want("ann", client, "")
-	g.want("bob", f.client(bob), "bad certificate")
-	f.ca.revoke(settings.CRLFile, ann)
+	g.want("bob", f.Client(bob), "bad certificate")
+	f.CA.Revoke(settings.CRLFile, ann)
 	g.want("ann, revoked", client, "bad certificate")
-	g.want("bob, no longer revoked", f.client(bob), "")
+	g.want("bob, no longer revoked", f.Client(bob), "")
 	check(t, os.WriteFile(settings.CRLFile, []byte("x"), 0o600))
-	g.want("without a list", f.client(bob), "bad certificate")
+	g.want("without a list", f.Client(bob), "bad certificate")
 }
 
 func mustInfo(t *testing.T, settings config.TLS) transport.TLSInfo {
@@ -265,22 +133,22 @@ func mustInfo(t *testing.T, settings config.TLS) transport.TLSInfo {
 }
 
 func TestVersions(t *testing.T) {
-	f := newFiles(t)
+	f := testcert.NewFiles(t)
 	client := func(low, high uint16, suites ...uint16) *tls.Config {
-		c := f.client(f.ca.issue("ann", 2*time.Hour))
+		c := f.Client(f.CA.Issue("ann", 2*time.Hour))
 		c.MinVersion, c.MaxVersion, c.CipherSuites = low, high, suites
 		return c
 	}
 	const fault = "protocol version"
-	g := greet(t, f.settings)
+	g := greet(t, f.Settings)
 	g.want("TLS 1.1 by default", client(tls.VersionTLS11, tls.VersionTLS11), fault)
 	g.want("TLS 1.2 by default", client(tls.VersionTLS12, tls.VersionTLS12), "")
-	newest := f.settings
+	newest := f.Settings
 	newest.MinVersion = tls.VersionTLS13
 	g = greet(t, newest)
 	g.want("TLS 1.2 below the least", client(tls.VersionTLS12, tls.VersionTLS12), fault)
 	g.want("TLS 1.3", client(tls.VersionTLS13, tls.VersionTLS13), "")
-	oldest := f.settings
+	oldest := f.Settings
 	oldest.MaxVersion = tls.VersionTLS12
 	oldest.CipherSuites = []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384}
 	g = greet(t, oldest)
@@ -295,36 +163,36 @@ func TestVersions(t *testing.T) {
 // TestReload checks that changed files are used from the next handshake on, and
 // that broken ones are not.
 func TestReload(t *testing.T) {
-	f := newFiles(t)
-	g := greet(t, f.settings)
-	ann, stranger := f.ca.issue("ann", 2*time.Hour), f.other.issue("ann", 2*time.Hour)
+	f := testcert.NewFiles(t)
+	g := greet(t, f.Settings)
+	ann, stranger := f.CA.Issue("ann", 2*time.Hour), f.Other.Issue("ann", 2*time.Hour)
 	wantSerial := func(want tls.Certificate) {
 		t.Helper()
-		state, err := g.call(f.client(ann))
+		state, err := g.call(f.Client(ann))
 		if err != nil || state.PeerCertificates[0].SerialNumber.Cmp(want.Leaf.SerialNumber) != 0 {
 			t.Errorf("served with %v, %v, want %v", state.PeerCertificates, err, want.Leaf.SerialNumber)
 		}
 	}
-	wantSerial(f.server)
-	next := f.ca.issue("server", 2*time.Hour)
-	writePair(t, f.path("server"), next)
+	wantSerial(f.Server)
+	next := f.CA.Issue("server", 2*time.Hour)
+	testcert.WritePair(t, f.Path("server"), next)
 	wantSerial(next)
 
-	write(t, f.path("server.key"), []byte("broken, for now"))
+	testcert.Write(t, f.Path("server.key"), []byte("broken, for now"))
 	wantSerial(next)
 	wantSerial(next)
 	if n := strings.Count(g.log.String(), "cannot reload"); n != 1 {
 		t.Errorf("%d warnings of broken files:\n%s", n, g.log)
 	}
-	last := f.ca.issue("server", 2*time.Hour)
-	writePair(t, f.path("server"), last)
+	last := f.CA.Issue("server", 2*time.Hour)
+	testcert.WritePair(t, f.Path("server"), last)
 	wantSerial(last)
 
-	g.want("a stranger", f.client(stranger), "certificate")
-	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.ca.cert.Raw}),
-		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.other.cert.Raw})...)
-	write(t, f.path("ca.pem"), both)
-	g.want("a stranger no more", f.client(stranger), "")
+	g.want("a stranger", f.Client(stranger), "certificate")
+	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.CA.Cert.Raw}),
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.Other.Cert.Raw})...)
+	testcert.Write(t, f.Path("ca.pem"), both)
+	g.want("a stranger no more", f.Client(stranger), "")
 }
 
 func TestAutoTLS(t *testing.T) {
@@ -344,13 +212,13 @@ func TestAutoTLS(t *testing.T) {
 }
 
 func TestTLSFaults(t *testing.T) {
-	f := newFiles(t)
+	f := testcert.NewFiles(t)
 	for name, spoil := range map[string]func(*config.TLS){
-		"no key":       func(s *config.TLS) { s.KeyFile = f.path("none") },
-		"no authority": func(s *config.TLS) { s.TrustedCAFile = f.path("none") },
-		"no list":      func(s *config.TLS) { s.CRLFile = f.path("none") },
+		"no key":       func(s *config.TLS) { s.KeyFile = f.Path("none") },
+		"no authority": func(s *config.TLS) { s.TrustedCAFile = f.Path("none") },
+		"no list":      func(s *config.TLS) { s.CRLFile = f.Path("none") },
 	} {
-		settings := f.settings
+		settings := f.Settings
 		spoil(&settings)
 		if _, err := newCertificates(mustInfo(t, settings), slog.New(slog.DiscardHandler)).serving(); err == nil {
 			t.Errorf("%s: no error", name)

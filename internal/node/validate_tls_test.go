@@ -8,25 +8,26 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
 func TestValidateChecksCertificates(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	dir := t.TempDir() + "/"
-	ca := newAuthority(t, "ca")
-	ca.cert.NotAfter = time.Now().Add(month)
-	der, err := x509.CreateCertificate(rand.Reader, ca.cert, ca.cert, ca.key.Public(), ca.key)
+	ca := testcert.NewAuthority(t, "ca")
+	ca.Cert.NotAfter = time.Now().Add(month)
+	der, err := x509.CreateCertificate(rand.Reader, ca.Cert, ca.Cert, ca.Key.Public(), ca.Key)
 	check(t, err)
-	writePEM(t, dir+"ca.pem", "CERTIFICATE", der)
-	writePair(t, dir+"good", ca.issue("n1", month))
-	writePair(t, dir+"expired", ca.issue("n1", time.Minute))
-	writePair(t, dir+"expiring", ca.issue("n1", 2*time.Hour))
-	writePair(t, dir+"foreign", newAuthority(t, "other").issue("n1", month))
-	server := ca.issue("n1", month)
+	testcert.WritePEM(t, dir+"ca.pem", "CERTIFICATE", der)
+	testcert.WritePair(t, dir+"good", ca.Issue("n1", month))
+	testcert.WritePair(t, dir+"expired", ca.Issue("n1", time.Minute))
+	testcert.WritePair(t, dir+"expiring", ca.Issue("n1", 2*time.Hour))
+	testcert.WritePair(t, dir+"foreign", testcert.NewAuthority(t, "other").Issue("n1", month))
+	server := ca.Issue("n1", month)
 	server.Leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
-	server.Certificate[0], err = x509.CreateCertificate(rand.Reader, server.Leaf, ca.cert, server.Leaf.PublicKey, ca.key)
+	server.Certificate[0], err = x509.CreateCertificate(rand.Reader, server.Leaf, ca.Cert, server.Leaf.PublicKey, ca.Key)
 	check(t, err)
-	writePair(t, dir+"server", server)
+	testcert.WritePair(t, dir+"server", server)
 	pair := func(prefix, name string) string {
 		return " --" + prefix + "cert-file=" + dir + name + ".pem --" + prefix + "key-file=" + dir + name + ".key"
 	}
