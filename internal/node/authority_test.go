@@ -48,8 +48,8 @@ func TestAuthorityRotation(t *testing.T) {
 		for _, m := range c.machines {
 			step(m)
 			for _, other := range c.machines {
-				check(t, connect(m.node.peerTLS.dialing, other))
-				check(t, connect(other.node.peerTLS.dialing, m))
+				check(t, connect(m.node.peerTLS.Dialing, other))
+				check(t, connect(other.node.peerTLS.Dialing, m))
 			}
 		}
 	}

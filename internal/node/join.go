@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -73,10 +74,10 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 		defer func() {
 			ask.guest.Close() // closes the listeners
 			if n.peerListeners = nil; err == nil {
-				n.peerListeners, err = listenPeers(c)
+				n.peerListeners, err = ports.ListenPeers(c)
 			}
 		}()
-		if err := n.servePeers(ask.guest.Mesh, secure); err != nil {
+		if err := secure.Serve(ask.guest.Mesh, n.peerListeners); err != nil {
 			return datadir.Identity{}, err
 		}
 	}
@@ -126,16 +127,16 @@ type joiner struct {
 }
 
 // newJoiner returns the joiner of a data directory's instance.
-func (n *Node) newJoiner(o *Options, instance string, secure peerTLS) *joiner {
+func (n *Node) newJoiner(o *Options, instance string, secure ports.PeerTLS) *joiner {
 	c := o.Config
 	j := peer.Joining{PeerURLs: sortedURLs(c.InitialCluster[c.Name]), Instance: instance, Version: system.Version}
 	for _, m := range firstNodes(c) {
 		j.Members = append(j.Members, m.PeerURLs)
 	}
-	mesh := peer.Config{TLS: secure.dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
+	mesh := peer.Config{TLS: secure.Dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
 	mesh.Redirect = o.RedirectPeers
 	// Only the admission tells whether the cluster checks addresses by default.
-	mesh.Addresses = func() peer.AddressCheck { return addressCheck(&c.PeerTLS, false) }
+	mesh.Addresses = func() peer.AddressCheck { return ports.AddressCheck(&c.PeerTLS, false) }
 	return &joiner{token: c.ClusterToken, mesh: mesh, request: j}
 }
 

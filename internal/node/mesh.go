@@ -2,11 +2,11 @@ package node
 
 import (
 	"encoding/json"
-	"fmt"
 	"math"
 
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 )
@@ -33,8 +33,8 @@ func (n *Node) openMesh(o *Options) error {
 		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
 		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
 		Called:    func(c peer.Caller) { n.guard.Called(c) },
-		TLS:       secure.dialing,
-		Addresses: func() peer.AddressCheck { return addressCheck(settings, n.guard.ChecksAddresses()) },
+		TLS:       secure.Dialing,
+		Addresses: func() peer.AddressCheck { return ports.AddressCheck(settings, n.guard.ChecksAddresses()) },
 		Traffic:   n.metrics.Traffic(),
 		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
 	}
@@ -43,9 +43,9 @@ func (n *Node) openMesh(o *Options) error {
 		n.restoration = n.newRestoration(o)
 		cfg.Status = func() ([]byte, error) { return json.Marshal(n.restoration.Status()) }
 	}
-	n.sayUncheckedAddresses(settings, n.guard.ChecksAddresses())
+	ports.WarnOfUncheckedAddresses(o.Config, n.guard.ChecksAddresses(), n.log)
 	n.mesh = peer.New(cfg)
-	if err := n.servePeers(n.mesh, secure); err != nil {
+	if err := secure.Serve(n.mesh, n.peerListeners); err != nil {
 		return err
 	}
 	if !n.discovers() && !n.awaitsRestoredPeers() { // otherwise a rejection of its provisional ID or its secret would stop the node
@@ -58,20 +58,4 @@ func (n *Node) reachMembers() {
 	for _, id := range n.member.Roster.Nodes() {
 		n.mesh.Reach(id)
 	}
-}
-
-// listenPeers opens the listeners for other nodes.
-func listenPeers(c *config.Config) ([]listener, error) {
-	var listeners []listener
-	for _, u := range c.ListenPeerURLs {
-		l, err := listenOn(c, u)
-		if err != nil {
-			for _, open := range listeners {
-				_ = open.Close()
-			}
-			return nil, fmt.Errorf("%w for peers on %s (--listen-peer-urls): %w", ErrListen, u.String(), err)
-		}
-		listeners = append(listeners, l)
-	}
-	return listeners, nil
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
@@ -69,13 +70,12 @@ type Options struct {
 // Node is a running node.
 type Node struct {
 	log       *slog.Logger
-	listeners []listener
+	listeners []ports.Listener
 	// peerListeners are where other nodes come in. The mesh closes them once there is one.
-	peerListeners []listener
+	peerListeners []ports.Listener
 	// tls is what secure listeners serve with, nil where there is none.
-	tls         *tls.Config
-	clientCerts *certificates
-	dir         *datadir.Dir
+	tls *tls.Config
+	dir *datadir.Dir
 	// auto says that the node has --initial-cluster-state=auto.
 	auto bool
 	// repairs is nil without --auto-repair. lateRepair is set if the node starts with its data although it is marked as damaged.
@@ -86,7 +86,7 @@ type Node struct {
 	state     *pebble.DB
 	stateGate *compactionGate
 	mesh      *peer.Mesh
-	peerTLS   peerTLS
+	peerTLS   ports.PeerTLS
 	keyring   *keyring.Ring
 	guard     *bootstrap.Guard
 	tokens    auth.Tokens
@@ -101,7 +101,7 @@ type Node struct {
 	// quorum for long.
 	server *api.Server
 	// probes are nil before they are served.
-	probes    *probes
+	probes    *ports.Probes
 	retention *compactor.Retention
 	quota     *compactor.Quota
 	metrics   *metrics.Metrics
@@ -156,7 +156,7 @@ func Start(o Options) (*Node, error) {
 
 // startOnce starts a node under one identity. again says that it has closed the node, whose directory now has another.
 func startOnce(o Options) (n *Node, again bool, err error) {
-	n = &Node{log: o.Log, listeners: plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
+	n = &Node{log: o.Log, listeners: ports.Plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
 	n.metrics, n.auto = metrics.New(), o.Config.ClusterState == config.AutoCluster
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp, o.Fatal = giveUp, n.markingFatal(o.Fatal)
@@ -193,11 +193,11 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	if n.listeners == nil {
-		if n.listeners, err = listen(o.Config); err != nil {
+		if n.listeners, err = ports.ListenClients(o.Config); err != nil {
 			return err
 		}
 	}
-	if n.peerListeners, err = listenPeers(o.Config); err != nil {
+	if n.peerListeners, err = ports.ListenPeers(o.Config); err != nil {
 		return err
 	}
 	dir := func(o *Options) error { return n.openDir(ctx, o) }
@@ -288,14 +288,14 @@ func (n *Node) serve() error {
 	if n.serving {
 		return nil
 	}
-	if err := n.probes.become(n.server); err != nil {
+	if err := n.probes.Become(n.server); err != nil {
 		return err
 	}
 	n.serving = true
 	n.metrics.Waiting.Set(metrics.NotWaiting)
 	var serving sync.WaitGroup
 	for _, l := range n.listeners {
-		if l.traffic == api.MetricsTraffic {
+		if l.Traffic == api.MetricsTraffic {
 			continue // the probes'
 		}
 		serving.Go(func() {
@@ -329,11 +329,11 @@ func (n *Node) fail(err error) {
 	n.giveUp(err)
 }
 
-func (n *Node) serveListener(l listener) error {
-	if l.secure {
-		return n.server.ServeTLS(l, l.traffic, n.tls)
+func (n *Node) serveListener(l ports.Listener) error {
+	if l.Secure {
+		return n.server.ServeTLS(l, l.Traffic, n.tls)
 	}
-	return n.server.Serve(l, l.traffic)
+	return n.server.Serve(l, l.Traffic)
 }
 
 // Addrs returns the addresses that clients are served on: those of the client URLs,
@@ -386,12 +386,12 @@ func (n *Node) close() error {
 	}
 	if n.probes != nil {
 		now, cancel := context.WithTimeout(context.Background(), 0)
-		n.probes.close(now)
+		n.probes.Close(now)
 		cancel()
 	}
 	if !n.serving {
 		for _, l := range n.listeners {
-			if n.probes == nil || l.traffic != api.MetricsTraffic {
+			if n.probes == nil || l.Traffic != api.MetricsTraffic {
 				errs = append(errs, l.Close())
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
@@ -141,7 +142,7 @@ func (n *Node) watchLateRepair(ctx context.Context) {
 	})
 }
 
-func (n *Node) newRepairRequest(o *Options, secure peerTLS) *repair.Request {
+func (n *Node) newRepairRequest(o *Options, secure ports.PeerTLS) *repair.Request {
 	c, common := o.Config, n.newJoiner(o, "", secure)
 	return &repair.Request{
 		Repairs: n.repairs, Name: c.Name, Peers: listedPeers(c), Log: n.log,

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/metrics"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 )
 
 // Severity says what a finding means for a start.
@@ -42,7 +42,7 @@ type validation struct {
 func Validate(c *config.Config) []Finding {
 	v := &validation{config: c}
 	log := slog.New(warningHandler{validation: v})
-	v.node, v.options = &Node{log: log, metrics: metrics.New()}, &Options{Config: c, Log: log}
+	v.node, v.options = &Node{log: log}, &Options{Config: c, Log: log}
 	for _, err := range c.Problems {
 		v.add(SeverityError, err)
 	}
@@ -59,9 +59,13 @@ func Validate(c *config.Config) []Finding {
 	id := v.checkDirectory()
 	v.add(SeverityError, v.node.openTracing(v.options))
 	v.node.closeTracing()
-	v.checkClientTLS()
+	report := ports.Report{
+		Error:   func(err error) { v.add(SeverityError, err) },
+		Warning: func(err error) { v.add(SeverityWarning, err) },
+	}
+	ports.CheckClientTLS(c, log, report)
 	v.add(SeverityError, v.node.openTokens(v.options))
-	v.checkPeerTLS(id == nil || id.ChecksAddresses)
+	ports.CheckPeerTLS(c, id == nil || id.ChecksAddresses, log, report)
 	v.node.sayAllowsEmpty(c)
 	return v.findings
 }

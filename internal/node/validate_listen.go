@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
 )
 
 // checkListeners checks that the node could listen on each URL after the old server has stopped.
@@ -20,7 +21,7 @@ func (v *validation) checkListeners() {
 	for _, u := range slices.Concat(c.ListenClientURLs, c.ListenHTTPURLs, c.ListenMetricsURLs, c.ListenPeerURLs) {
 		var err error
 		switch host := u.Hostname(); {
-		case isSocket(u):
+		case ports.IsSocket(u):
 			err = checkSocket(u.Host + u.Path)
 		case host == "localhost" || net.ParseIP(host) != nil: // the parser has rejected other hosts
 			taken, err = v.checkPort(u, taken)
@@ -43,7 +44,7 @@ func (v *validation) checkPort(u url.URL, taken []*net.TCPAddr) ([]*net.TCPAddr,
 			return taken, fmt.Errorf("the node also listens on %s; give each URL its own port", other)
 		}
 	}
-	l, err := listenOn(&config.Config{}, u) // with SO_REUSEPORT, it would take connections from the old server
+	l, err := ports.Listen(&config.Config{}, u) // with SO_REUSEPORT, it would take connections from the old server
 	switch {
 	case err == nil:
 		err = l.Close()

@@ -1,4 +1,4 @@
-package node
+package ports
 
 import (
 	"errors"
@@ -22,33 +22,33 @@ var ErrListen = errors.New("cannot listen")
 // state and the logs.
 const reservedFiles = 1200
 
-// listener is where clients come in.
-type listener struct {
+// Listener is an open port. It does no TLS handshakes itself.
+type Listener struct {
 	net.Listener
 
-	// traffic is what is served on it.
-	traffic api.Traffic
-	// secure is set where that is over TLS.
-	secure bool
+	// Traffic is the kind of requests that a listener for clients serves.
+	Traffic api.Traffic
+	// Secure says that its connections use TLS.
+	Secure bool
 }
 
-// plain returns listeners without TLS.
-func plain(all []net.Listener) []listener {
-	var listeners []listener
+// Plain returns listeners without TLS.
+func Plain(all []net.Listener) []Listener {
+	var listeners []Listener
 	for _, l := range all {
-		listeners = append(listeners, listener{Listener: l})
+		listeners = append(listeners, Listener{Listener: l})
 	}
 	return listeners
 }
 
-// listen opens the listeners for clients: those of the client URLs, then those of
-// HTTP and of metrics alone. URLs of HTTP take it from the client URLs.
-func listen(c *config.Config) ([]listener, error) {
+// ListenClients opens the listeners of the client URLs, the HTTP URLs and the metrics URLs, in that order.
+// If there are HTTP URLs, the client URLs serve only gRPC.
+func ListenClients(c *config.Config) ([]Listener, error) {
 	clients := api.AllTraffic
 	if len(c.ListenHTTPURLs) > 0 {
 		clients = api.GRPCTraffic
 	}
-	var listeners []listener
+	var listeners []Listener
 	for _, group := range []struct {
 		urls    types.URLs
 		traffic api.Traffic
@@ -58,16 +58,16 @@ func listen(c *config.Config) ([]listener, error) {
 		{c.ListenMetricsURLs, api.MetricsTraffic},
 	} {
 		for _, u := range group.urls {
-			l, err := listenOn(c, u)
+			l, err := Listen(c, u)
 			if err != nil {
 				for _, open := range listeners {
 					_ = open.Close()
 				}
 				return nil, fmt.Errorf("%w on %s: %w", ErrListen, u.String(), err)
 			}
-			l.traffic = group.traffic
+			l.Traffic = group.traffic
 			// The other listeners must keep accepting, so that the budget for connections can make room or refuse.
-			if most := maxConns(); most > 0 && l.traffic == api.MetricsTraffic {
+			if most := maxConns(); most > 0 && l.Traffic == api.MetricsTraffic {
 				l.Listener = transport.LimitListener(l.Listener, most)
 			}
 			listeners = append(listeners, l)
@@ -76,31 +76,47 @@ func listen(c *config.Config) ([]listener, error) {
 	return listeners, nil
 }
 
-// listenOn opens the listener of one URL.
-func listenOn(c *config.Config, u url.URL) (listener, error) {
+// Listen opens the listener of one URL.
+func Listen(c *config.Config, u url.URL) (Listener, error) {
 	addr := u.Host
-	if isSocket(u) {
+	if IsSocket(u) {
 		addr = u.Host + u.Path
 	}
 	l, err := transport.NewListenerWithOpts(addr, u.Scheme, transport.WithSkipTLSInfoCheck(true),
 		transport.WithSocketOpts(&transport.SocketOpts{ReusePort: c.ReusePort, ReuseAddress: c.ReuseAddress}))
 	if err != nil {
-		return listener{}, err
+		return Listener{}, err
 	}
-	return listener{Listener: l, secure: isSecure(u)}, nil
+	return Listener{Listener: l, Secure: isSecure(u)}, nil
 }
 
-func isSocket(u url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
+// IsSocket reports whether a URL names a Unix socket.
+func IsSocket(u url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
 
 func isSecure(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
-// maxConns is how many connections a metrics listener holds at a time: what the files of
-// the process allow, and at most half of them where there are few. 0 stands for no
-// bound.
+// maxConns returns the connection limit of a metrics listener, or 0 for none. It leaves reservedFiles of the
+// descriptor limit free, or half of a low limit.
 func maxConns() int {
 	files, err := runtime.FDLimit()
 	if err != nil || files > 1<<30 {
 		return 0
 	}
 	return int(max(files-min(files, reservedFiles), files/2, 1))
+}
+
+// ListenPeers opens the listeners for other nodes.
+func ListenPeers(c *config.Config) ([]Listener, error) {
+	var listeners []Listener
+	for _, u := range c.ListenPeerURLs {
+		l, err := Listen(c, u)
+		if err != nil {
+			for _, open := range listeners {
+				_ = open.Close()
+			}
+			return nil, fmt.Errorf("%w for peers on %s (--listen-peer-urls): %w", ErrListen, u.String(), err)
+		}
+		listeners = append(listeners, l)
+	}
+	return listeners, nil
 }

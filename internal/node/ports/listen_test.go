@@ -1,14 +1,18 @@
-package node
+package ports
 
 import (
 	"net"
 	"syscall"
 	"testing"
+
+	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 
 // A listener that stops accepting hides new connections from the budget, which could make room for them.
 func TestClientListenersHaveNoLimitOfTheirOwn(t *testing.T) {
-	listeners, err := listen(parsed(t, "--listen-client-urls", "http://127.0.0.1:0", "--advertise-client-urls", "http://127.0.0.1:1"))
+	c, err := config.Parse([]string{"--listen-client-urls", "http://127.0.0.1:0", "--advertise-client-urls", "http://127.0.0.1:1"}, nil)
+	check(t, err)
+	listeners, err := ListenClients(c)
 	check(t, err)
 	l := listeners[0]
 	defer l.Close()

@@ -1,16 +1,16 @@
-package node
+package ports
 
 import (
 	"crypto/tls"
 	"log/slog"
-	"math"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
@@ -48,12 +48,11 @@ func TestGarbageAuthorityIsNotLoaded(t *testing.T) {
 }
 
 // peerTLSOf loads peer certificates as a node with an https peer URL does.
-func peerTLSOf(t *testing.T, settings config.TLS) (*Node, peerTLS) {
+func peerTLSOf(t *testing.T, settings config.TLS) PeerTLS {
 	t.Helper()
-	n := &Node{metrics: metrics.New(), peerListeners: []listener{{secure: true}}}
-	secure, err := n.openPeerTLS(&Options{Config: &config.Config{PeerTLS: settings}, Log: slog.New(slog.DiscardHandler)})
+	secure, err := LoadPeerTLS(&config.Config{PeerTLS: settings, ListenPeerURLs: types.URLs{{Scheme: "https"}}}, slog.New(slog.DiscardHandler))
 	check(t, err)
-	return n, secure
+	return secure
 }
 
 func TestOutgoingPeerConnections(t *testing.T) {
@@ -61,10 +60,10 @@ func TestOutgoingPeerConnections(t *testing.T) {
 	g := greet(t, f.Settings)
 	testcert.WritePair(t, f.Path("own"), f.CA.Issue("own", 2*time.Hour))
 	f.CA.Revoke(f.Path("crl"))
-	_, secure := peerTLSOf(t, config.TLS{CertFile: f.Path("own.pem"), KeyFile: f.Path("own.key"), TrustedCAFile: f.Path("ca.pem"), CRLFile: f.Path("crl")})
+	secure := peerTLSOf(t, config.TLS{CertFile: f.Path("own.pem"), KeyFile: f.Path("own.key"), TrustedCAFile: f.Path("ca.pem"), CRLFile: f.Path("crl")})
 	dial := func(what, fault string) {
 		t.Helper()
-		client, err := secure.dialing()
+		client, err := secure.Dialing()
 		check(t, err)
 		client.ServerName = "127.0.0.1"
 		g.want(what, client, fault)
@@ -78,47 +77,13 @@ func TestOutgoingPeerConnections(t *testing.T) {
 
 func TestPeerAuthorityIsReloaded(t *testing.T) {
 	f := testcert.NewFiles(t)
-	_, secure := peerTLSOf(t, f.Settings)
+	secure := peerTLSOf(t, f.Settings)
 	testcert.WritePEM(t, f.Path("ca.pem"), "CERTIFICATE", f.Other.Cert.Raw)
 	serving, err := secure.serving.GetConfigForClient(nil)
 	check(t, err)
-	dialing, err := secure.dialing()
+	dialing, err := secure.Dialing()
 	check(t, err)
 	if !serving.ClientCAs.Equal(f.Other.Pool()) || !dialing.RootCAs.Equal(f.Other.Pool()) {
 		t.Error("the previous CA is still trusted")
-	}
-}
-
-// expiries returns the expiry metric by its label.
-func expiries(t *testing.T, n *Node) map[string]float64 {
-	t.Helper()
-	families, err := n.metrics.Registry.Gather()
-	check(t, err)
-	all := make(map[string]float64)
-	for _, family := range families {
-		if family.GetName() == "latchkey_certificate_expiry_timestamp_seconds" {
-			for _, m := range family.GetMetric() {
-				all[m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
-			}
-		}
-	}
-	return all
-}
-
-func TestCertificateExpiryMetric(t *testing.T) {
-	f := testcert.NewFiles(t)
-	shown := f.CA.Issue("shown", 90*time.Minute)
-	testcert.WritePair(t, f.Path("shown"), shown)
-	settings := f.Settings
-	settings.ShownCertFile, settings.ShownKeyFile = f.Path("shown.pem"), f.Path("shown.key")
-	n, _ := peerTLSOf(t, settings)
-	if got := expiries(t, n); got["peer"] != float64(shown.Leaf.NotAfter.Unix()) || !math.IsInf(got["client"], 1) {
-		t.Errorf("with peer TLS only: %v", got)
-	}
-	n.listeners = []listener{{secure: true}}
-	check(t, n.openTLS(&Options{Config: &config.Config{ClientTLS: f.Settings}, Log: slog.New(slog.DiscardHandler)}))
-	testcert.WritePair(t, f.Path("shown"), f.CA.Issue("shown", 9*time.Hour))
-	if got, want := expiries(t, n), float64(f.Server.Leaf.NotAfter.Unix()); got["peer"] != want || got["client"] != want {
-		t.Errorf("after a renewal: %v, want %v", got, want)
 	}
 }

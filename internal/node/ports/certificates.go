@@ -1,4 +1,4 @@
-package node
+package ports
 
 import (
 	"crypto/tls"
@@ -6,49 +6,20 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 
-// openTLS makes ready what clients are served with over TLS, where any are.
-func (n *Node) openTLS(o *Options) error {
-	var hosts []string
-	for _, urls := range []types.URLs{o.Config.ListenClientURLs, o.Config.ListenHTTPURLs, o.Config.ListenMetricsURLs} {
-		for _, u := range urls {
-			hosts = append(hosts, u.Host)
-		}
-	}
-	for _, l := range n.listeners {
-		if !l.secure {
-			continue
-		}
-		info, err := tlsInfo(&o.Config.ClientTLS, filepath.Join(o.Config.DataDir, "fixtures", "client"), hosts, o.Log)
-		if err != nil {
-			return err
-		}
-		certs := newCertificates(info, o.Log)
-		if n.tls, err = certs.serving(); err != nil {
-			return err
-		}
-		n.clientCerts = certs
-		n.metrics.ClientExpiry.Follow(certs.expires)
-		return nil
-	}
-	return nil
-}
-
-// tlsInfo returns the settings of TLS as etcd's library has them, with a
-// certificate in dir for hosts where one is to be made.
+// tlsInfo translates TLS settings for etcd's library. If they ask for a self-signed certificate, it creates one for
+// hosts in dir.
 func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (transport.TLSInfo, error) {
 	info := transport.TLSInfo{
 		CertFile: t.CertFile, KeyFile: t.KeyFile, TrustedCAFile: t.TrustedCAFile, ClientCertAuth: t.ClientCertAuth,
@@ -69,7 +40,7 @@ func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (trans
 // reloadLogInterval limits the log of failed reloads, which are retried at every handshake.
 const reloadLogInterval = time.Minute
 
-// certificates are the certificates and the authorities of a port, read again when
+// certificates are the certificates and the authorities of a port, which are reloaded when
 // their files change.
 type certificates struct {
 	info transport.TLSInfo
@@ -103,7 +74,7 @@ func newCertificates(info transport.TLSInfo, log *slog.Logger) *certificates {
 }
 
 // serving returns the configuration of a server that uses the files as they are at
-// each handshake. It fails where they can't be used now.
+// each handshake. It fails if they are unusable now.
 func (c *certificates) serving() (*tls.Config, error) {
 	c.seen = c.stamps()
 	first, err := c.read()
@@ -167,7 +138,8 @@ func (c *certificates) read() (*loaded, error) {
 	}
 	shown := own
 	if c.info.ClientCertFile != "" {
-		if shown, err = tlsutil.NewCert(c.info.ClientCertFile, c.info.ClientKeyFile, nil); err != nil {
+		shown, err = tlsutil.NewCert(c.info.ClientCertFile, c.info.ClientKeyFile, nil)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -191,7 +163,7 @@ func dialingConfig(info transport.TLSInfo) (*tls.Config, error) {
 	return made, err
 }
 
-// stamps looks at the files. One that isn't there has the zero stamp.
+// stamps returns the state of the files. A missing file has the zero stamp.
 func (c *certificates) stamps() (all stamps) {
 	for i, name := range [len(all)]string{c.info.CertFile, c.info.KeyFile, c.info.TrustedCAFile, c.info.ClientCertFile, c.info.ClientKeyFile} {
 		if info, err := os.Stat(name); err == nil {
@@ -201,8 +173,8 @@ func (c *certificates) stamps() (all stamps) {
 	return all
 }
 
-// checkRevocations checks that a list of revoked certificates can be read, since
-// otherwise no client is let in.
+// checkRevocations checks that a list of revoked certificates can be read, because
+// otherwise every handshake fails.
 func checkRevocations(name string) error {
 	b, err := os.ReadFile(name)
 	if err == nil {

@@ -1,4 +1,4 @@
-package node
+package ports
 
 import (
 	"bytes"
@@ -17,6 +17,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // greeter greets everybody whose handshake is good.
 type greeter struct {

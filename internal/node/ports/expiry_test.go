@@ -1,4 +1,4 @@
-package node
+package ports
 
 import (
 	"crypto/x509"
@@ -38,8 +38,7 @@ func TestExpiryCoversChainsAndAuthorities(t *testing.T) {
 		f.Settings.CertFile, f.Settings.KeyFile = f.Path("node.pem"), f.Path("node.key")
 		testcert.Write(t, f.Settings.CertFile, bundle(leaf.Leaf, issuer.Cert))
 		testcert.Write(t, f.Settings.TrustedCAFile, c.trusted)
-		n, _ := peerTLSOf(t, f.Settings)
-		left := time.Until(time.Unix(int64(expiries(t, n)["peer"]), 0))
+		left := time.Until(peerTLSOf(t, f.Settings).Expires())
 		if days := int(left.Round(24*time.Hour).Hours() / 24); days != c.want {
 			t.Errorf("%s: %d days are left, want %d", name, days, c.want)
 		}

@@ -1,0 +1,41 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/latchkey-db/latchkey/internal/node/ports"
+)
+
+// ErrListen is returned if a port cannot be opened, usually because another process has it.
+var ErrListen = ports.ErrListen
+
+// openTLS loads the certificates for clients if a listener needs them.
+func (n *Node) openTLS(o *Options) error {
+	if !slices.ContainsFunc(n.listeners, func(l ports.Listener) bool { return l.Secure }) {
+		return nil
+	}
+	secure, err := ports.LoadClientTLS(o.Config, o.Log)
+	if err != nil {
+		return err
+	}
+	n.tls = secure.Serving
+	n.metrics.ClientExpiry.Follow(secure.Expires)
+	return nil
+}
+
+// openPeerTLS loads the peer certificates.
+func (n *Node) openPeerTLS(o *Options) (ports.PeerTLS, error) {
+	secure, err := ports.LoadPeerTLS(o.Config, o.Log)
+	if secure.Expires != nil {
+		n.metrics.PeerExpiry.Follow(secure.Expires)
+	}
+	return secure, err
+}
+
+// openProbes starts serving metrics and health, unless they are served already.
+func (n *Node) openProbes(*Options) (err error) {
+	if n.probes == nil {
+		n.probes, err = ports.ServeProbes(ports.ProbesConfig{Listeners: n.listeners, TLS: n.tls, Metrics: n.metrics.Registry, Fail: n.fail, Log: n.log})
+	}
+	return err
+}

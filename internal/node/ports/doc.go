@@ -1,0 +1,4 @@
+// Package ports opens a node's listeners and loads their certificates.
+//
+// It also serves metrics and health while the node starts, and checks certificates for --validate.
+package ports
