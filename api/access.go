@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -36,15 +37,15 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if host := hostname(r); r.TLS == nil && !allows(a.hosts, host) {
 		reason := fmt.Sprintf("Host %q is not in --host-whitelist. Add it there, or use TLS, which accepts any host.", host)
-		reject(w, r, http.StatusMisdirectedRequest, apierr.RejectionError{Code: apierr.CodeHostNotAllowed, Text: reason})
+		lockhttp.Reject(w, r, http.StatusMisdirectedRequest, apierr.RejectionError{Code: apierr.CodeHostNotAllowed, Text: reason})
 		return
 	}
 	if refused, err := a.namesUser(r); err != nil {
-		reject(w, r, http.StatusServiceUnavailable, apierr.RejectionError{Code: apierr.CodeUnavailable, Text: apierr.Text(apierr.Status(err))})
+		lockhttp.Reject(w, r, http.StatusServiceUnavailable, apierr.RejectionError{Code: apierr.CodeUnavailable, Text: apierr.Text(apierr.Status(err))})
 		return
 	} else if refused {
 		reason := "The HTTP API does not accept a client certificate's common name as a user. Use a certificate without a common name and send an auth token."
-		reject(w, r, http.StatusBadRequest, apierr.RejectionError{Code: apierr.CodeCertificateUser, Text: reason})
+		lockhttp.Reject(w, r, http.StatusBadRequest, apierr.RejectionError{Code: apierr.CodeCertificateUser, Text: reason})
 		return
 	}
 	origin := r.Header.Get("Origin")
@@ -52,7 +53,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if foreign := origin != "" && !sameOrigin(r, origin); foreign && !listed {
 		if isAPI(r) {
 			reason := fmt.Sprintf("Origin %q may not use this API. Add it to --cors to allow it.", origin)
-			reject(w, r, http.StatusForbidden, apierr.RejectionError{Code: apierr.CodeOriginNotAllowed, Text: reason})
+			lockhttp.Reject(w, r, http.StatusForbidden, apierr.RejectionError{Code: apierr.CodeOriginNotAllowed, Text: reason})
 			return
 		}
 	} else if len(a.origins) == 0 || slices.Contains(a.origins, anyone) {
@@ -83,7 +84,7 @@ func sameOrigin(r *http.Request, origin string) bool {
 
 // isAPI reports whether a request is for one of the JSON APIs, which act with the caller's permissions.
 func isAPI(r *http.Request) bool {
-	return strings.HasPrefix(r.URL.Path, "/v3/") || strings.HasPrefix(r.URL.Path, locksPath)
+	return strings.HasPrefix(r.URL.Path, "/v3/") || strings.HasPrefix(r.URL.Path, lockhttp.Prefix)
 }
 
 // namesUser reports whether an API request has a client certificate that identifies a user. The JSON gateway cannot

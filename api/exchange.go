@@ -19,6 +19,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 )
 
 const (
@@ -85,7 +86,7 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
 			w.Header().Set("Retry-After", apierr.RetryAfter(apierr.ErrTooManyRequests))
-			writeJSON(w, http.StatusTooManyRequests, errorOf(apierr.ErrTooManyRequests))
+			lockhttp.WriteError(w, http.StatusTooManyRequests, apierr.ErrTooManyRequests)
 			return
 		}
 		l.exchanges.Store(id, x)

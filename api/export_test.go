@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 )
 
@@ -28,10 +29,10 @@ func Surface(t *testing.T, mounted mount.Service) (services []string, routes []R
 	for _, path := range slices.Sorted(maps.Keys(table)) {
 		routes = append(routes, Route{Method: http.MethodGet, Path: path})
 	}
-	v1 := newLocksAPI(nil)
-	v1.mount(mounted.Routes(nil), nil)
-	for _, e := range v1.endpoints {
-		routes = append(routes, Route{e.method, e.path, e.request})
+	v1 := lockhttp.New(nil, nil)
+	v1.Mount(mounted.Routes(nil), nil)
+	for _, e := range v1.Endpoints {
+		routes = append(routes, Route{e.Method, e.Path, e.Request})
 	}
 	return slices.Sorted(maps.Keys(s.grpc.GetServiceInfo())), routes
 }

@@ -13,6 +13,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/console"
+	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 )
 
 // http2Major is the major HTTP version that gRPC uses.
@@ -82,9 +83,9 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 		if s.config.Tracing == nil { // direct handler calls would bypass gRPC's tracing
 			latchkeyv1.RegisterLocksServer(limitedRegistrar{calls, s.limiter}, locks)
 		}
-		v1 := newLocksAPI(latchkeyv1.NewLocksClient(calls))
+		v1 := lockhttp.New(latchkeyv1.NewLocksClient(calls), closeIfReserved)
 		for _, service := range s.config.Mounts {
-			v1.mount(service.Routes(s.gateway.conn), s.limiter.gate)
+			v1.Mount(service.Routes(s.gateway.conn), host{gate: s.limiter.gate}.RequireRoot)
 		}
 		control.next = withCaller(s.limiter.limitHTTP(withLocksAPI(mux, v1), s.gateway.maxBody))
 	}
@@ -107,7 +108,7 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 // withLocksAPI routes /api/v1 past mux, whose path cleaning would change lock names such as "/a//b".
 func withLocksAPI(mux, locks http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.EscapedPath(), locksPath) {
+		if strings.HasPrefix(r.URL.EscapedPath(), lockhttp.Prefix) {
 			locks.ServeHTTP(w, r)
 			return
 		}
@@ -125,7 +126,7 @@ func (s *Server) counted(h http.Handler) http.Handler {
 		}
 		s.mu.Unlock()
 		if cut {
-			reject(w, r, http.StatusServiceUnavailable, apierr.ErrStopped)
+			lockhttp.Reject(w, r, http.StatusServiceUnavailable, apierr.ErrStopped)
 			return
 		}
 		defer s.handlers.Done()

@@ -14,9 +14,13 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock"
 )
+
+// The documented body limit and resume header of the HTTP lock API.
+const maxLocksBody, lastEventID = 512 << 10, "Last-Event-ID"
 
 // ask makes a request of the lock API and returns the status and the answer.
 func (w *web) ask(method, path, body string, header ...string) (status int, answer map[string]any) {
@@ -108,15 +112,15 @@ func TestLockFields(t *testing.T) {
 func TestLockMethods(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
-	for _, e := range newLocksAPI(nil).endpoints {
-		path := strings.TrimPrefix(strings.ReplaceAll(e.path, pathKey, "l"), locksPath)
+	for _, e := range lockhttp.New(nil, nil).Endpoints {
+		path := strings.TrimPrefix(strings.ReplaceAll(e.Path, "{lock_key}", "l"), lockhttp.Prefix)
 		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodPatch} {
-			if method == e.method {
+			if method == e.Method {
 				continue
 			}
-			resp := w.send(t.Context(), method, locksPath+path, "{}")
+			resp := w.send(t.Context(), method, lockhttp.Prefix+path, "{}")
 			resp.Body.Close()
-			if resp.StatusCode != http.StatusMethodNotAllowed || resp.Header.Get("Allow") != e.method {
+			if resp.StatusCode != http.StatusMethodNotAllowed || resp.Header.Get("Allow") != e.Method {
 				t.Errorf("%s %s: %d, allowed is %q", method, path, resp.StatusCode, resp.Header.Get("Allow"))
 			}
 		}

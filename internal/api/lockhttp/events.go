@@ -1,4 +1,4 @@
-package api
+package lockhttp
 
 import (
 	"bytes"
@@ -19,12 +19,12 @@ const lastEventID = "Last-Event-ID"
 
 // watch sends a lock's events as server-sent events. The ID is a revision, and follows all events of that revision. A
 // client that resumes from its last ID misses nothing, but may receive part of a revision twice.
-func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (int, any, error) {
+func (h *Handler) watch(w http.ResponseWriter, r *http.Request, name string) (int, any, error) {
 	from, err := watchFrom(r)
 	if err != nil {
 		return 0, nil, err
 	}
-	stream, err := a.calls.Watch(r.Context(), &latchkeyv1.WatchRequest{LockKey: name, FromRevision: from})
+	stream, err := h.calls.Watch(r.Context(), &latchkeyv1.WatchRequest{LockKey: name, FromRevision: from})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -39,7 +39,8 @@ func (a *locksAPI) watch(w http.ResponseWriter, r *http.Request, name string) (i
 	w.WriteHeader(http.StatusOK)
 	control := http.NewResponseController(w)
 	for err == nil {
-		if err = sendEvents(w, name, resp); err == nil {
+		err = sendEvents(w, name, resp)
+		if err == nil {
 			err = control.Flush()
 		}
 		if err == nil {

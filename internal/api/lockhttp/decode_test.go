@@ -1,4 +1,4 @@
-package api
+package lockhttp
 
 import (
 	"encoding/json"
@@ -48,26 +48,33 @@ func FuzzLockJSON(f *testing.F) {
 	for _, body := range []string{`{}`, `{"keys":["a"],"leaseTimeMs":"1e3","of":2.0}`, `{"lock_key":"\u00e4","extend_time_ms":5}`} {
 		f.Add([]byte(body))
 	}
-	endpoints := newLocksAPI(nil).endpoints
+	endpoints := New(nil, nil).Endpoints
 	f.Fuzz(func(t *testing.T, body []byte) {
 		fuzztest.BoundAllocation(t, len(body))
 		for _, e := range endpoints {
-			if e.request == nil {
+			if e.Request == nil {
 				continue
 			}
-			of := reflect.TypeOf(e.request)
+			of := reflect.TypeOf(e.Request)
 			first, second := reflect.New(of).Interface(), reflect.New(of).Interface()
 			if err := decodeRequest(body, first); err != nil {
 				if status.Code(apierr.LockStatus(err)) != codes.InvalidArgument {
-					t.Fatalf("%s: %v", e.path, err)
+					t.Fatalf("%s: %v", e.Path, err)
 				}
 				continue
 			}
 			plain, err := json.Marshal(first)
 			check(t, err)
 			if err := decodeRequest(plain, second); err != nil || !reflect.DeepEqual(first, second) {
-				t.Fatalf("%s: %+v became %+v, %v", e.path, first, second, err)
+				t.Fatalf("%s: %+v became %+v, %v", e.Path, first, second, err)
 			}
 		}
 	})
+}
+
+func check(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
 }

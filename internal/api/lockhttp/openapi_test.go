@@ -1,4 +1,4 @@
-package api
+package lockhttp
 
 import (
 	"os"
@@ -9,7 +9,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/admin"
+	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
 
 // document is what the test reads of an OpenAPI file.
@@ -64,7 +66,7 @@ type schema struct {
 // The OpenAPI file has what the handlers serve, no more and no less: paths, methods, parameters, and
 // the fields of bodies with their types.
 func TestOpenAPI(t *testing.T) {
-	text, err := os.ReadFile("openapi/locks.yaml")
+	text, err := os.ReadFile("../../../api/openapi/locks.yaml")
 	check(t, err)
 	var d document
 	check(t, yaml.Unmarshal(text, &d))
@@ -73,13 +75,13 @@ func TestOpenAPI(t *testing.T) {
 	}
 	used := map[string]bool{}
 	served := 0
-	v1 := newLocksAPI(nil)
-	v1.mount(new(admin.Service).Routes(nil), nil)
-	for _, e := range v1.endpoints {
-		item := d.Paths[e.path]
-		op := map[string]*operation{"GET": item.Get, "POST": item.Post}[e.method]
+	v1 := New(nil, nil)
+	v1.Mount(new(admin.Service).Routes(nil), nil)
+	for _, e := range v1.Endpoints {
+		item := d.Paths[e.Path]
+		op := map[string]*operation{"GET": item.Get, "POST": item.Post}[e.Method]
 		if op == nil {
-			t.Errorf("%s %s is not there", e.method, e.path)
+			t.Errorf("%s %s is not there", e.Method, e.Path)
 			continue
 		}
 		served++
@@ -90,34 +92,34 @@ func TestOpenAPI(t *testing.T) {
 			}
 		}
 		if !slices.Equal(slices.Sorted(slices.Values(query)), slices.Sorted(slices.Values(e.query))) {
-			t.Errorf("%s: parameters %q, the handler knows %q", e.path, query, e.query)
+			t.Errorf("%s: parameters %q, the handler knows %q", e.Path, query, e.query)
 		}
 		match := func(what string, c content, value any) {
 			t.Helper()
 			if value == nil || len(c) != 1 {
-				t.Errorf("%s: %s is of %d forms", e.path, what, len(c))
+				t.Errorf("%s: %s is of %d forms", e.Path, what, len(c))
 				return
 			}
 			for _, form := range c {
-				d.match(t, e.path+" "+what, form.Schema, reflect.TypeOf(value), used)
+				d.match(t, e.Path+" "+what, form.Schema, reflect.TypeOf(value), used)
 			}
 		}
-		if op.RequestBody != nil || e.request != nil {
-			match("request", op.RequestBody.Content, e.request)
+		if op.RequestBody != nil || e.Request != nil {
+			match("request", op.RequestBody.Content, e.Request)
 			if s := d.resolve(op.RequestBody.Content["application/json"].Schema, used); s.Additional == nil || *s.Additional {
-				t.Errorf("%s: the request lets in other fields", e.path)
+				t.Errorf("%s: the request lets in other fields", e.Path)
 			}
 		}
-		match("200", op.Responses["200"].Content, e.response)
+		match("200", op.Responses["200"].Content, e.Response)
 		for _, conflict := range op.Responses["409"].Content {
 			if forms := conflict.Schema.OneOf; len(forms) != 2 || forms[1].Ref != "#/components/schemas/Error" {
-				t.Errorf("%s: 409 is of %d forms", e.path, len(forms))
+				t.Errorf("%s: 409 is of %d forms", e.Path, len(forms))
 				continue
 			}
-			d.match(t, e.path+" 409", conflict.Schema.OneOf[0], reflect.TypeFor[notAcquiredJSON](), used)
+			d.match(t, e.Path+" 409", conflict.Schema.OneOf[0], reflect.TypeFor[notAcquiredJSON](), used)
 		}
 		if op.Responses["default"].Ref != "#/components/responses/Failed" {
-			t.Errorf("%s: errors are %v", e.path, op.Responses["default"])
+			t.Errorf("%s: errors are %v", e.Path, op.Responses["default"])
 		}
 	}
 	d.match(t, "errors", d.Components.Responses["Failed"].Content["application/json"].Schema, reflect.TypeFor[errorJSON](), used)
@@ -138,8 +140,10 @@ func TestOpenAPI(t *testing.T) {
 		}
 	}
 	var events []string
-	for name := range eventKinds {
-		events = append(events, string(name))
+	for kind := range latchkeyv1.LockEvent_Kind_name {
+		if kind != 0 {
+			events = append(events, lockjson.EventOf("", 0, &latchkeyv1.LockEvent{Kind: latchkeyv1.LockEvent_Kind(kind)}).Event)
+		}
 	}
 	if got := d.Components.Schemas["Event"].Properties["event"].Enum; !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(events))) {
 		t.Errorf("events %q, there are %q", got, events)

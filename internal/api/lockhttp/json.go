@@ -1,4 +1,4 @@
-package api
+package lockhttp
 
 import (
 	"strconv"
@@ -161,20 +161,35 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
 		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal, HoldAtLeastMs: r.HoldAtLeastMS, DeferMinimum: r.DeferMinimum,
 	}
-	var ok bool
-	if number, ok := latchkeyv1.Mode_value[r.Mode]; ok { // also accept the enum's name, which protojson writes
-		r.Mode = string(modeNames[latchkeyv1.Mode(number)])
-	}
-	if m.Mode, ok = modes[lock.Mode(r.Mode)]; !ok {
-		return nil, apierr.ErrMode
+	var err error
+	m.Mode, err = parseMode(r.Mode)
+	if err != nil {
+		return nil, err
 	}
 	if r.SessionID != "" {
-		var err error
-		if m.SessionId, err = sessionID(r.SessionID); err != nil {
+		m.SessionId, err = sessionID(r.SessionID)
+		if err != nil {
 			return nil, err
 		}
 	}
 	return m, nil
+}
+
+// parseMode parses a lock mode. It also accepts the enum's names, which protojson writes.
+func parseMode(name string) (latchkeyv1.Mode, error) {
+	switch lock.Mode(name) {
+	case "":
+		return latchkeyv1.Mode_MODE_UNSPECIFIED, nil
+	case lock.Exclusive:
+		return latchkeyv1.Mode_EXCLUSIVE, nil
+	case lock.Shared:
+		return latchkeyv1.Mode_SHARED, nil
+	}
+	number, ok := latchkeyv1.Mode_value[name]
+	if !ok {
+		return 0, apierr.ErrMode
+	}
+	return latchkeyv1.Mode(number), nil
 }
 
 // sessionID parses a hexadecimal session ID, which must be positive.

@@ -1,4 +1,4 @@
-package api
+package lockhttp
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error) {
+func (h *Handler) acquire(ctx context.Context, r *acquireJSON) (int, any, error) {
 	m, err := r.message()
 	if err != nil {
 		return 0, nil, err
 	}
-	resp, err := a.calls.Acquire(ctx, m)
+	resp, err := h.calls.Acquire(ctx, m)
 	switch {
 	case err != nil:
 		return 0, nil, err
@@ -39,72 +39,72 @@ func (a *locksAPI) acquire(ctx context.Context, r *acquireJSON) (int, any, error
 	return http.StatusOK, response, nil
 }
 
-func (a *locksAPI) renew(ctx context.Context, r *renewJSON) (int, any, error) {
+func (h *Handler) renew(ctx context.Context, r *renewJSON) (int, any, error) {
 	m := &latchkeyv1.RenewRequest{LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken}
 	if r.ExtendTimeMS != nil {
 		if m.ExtendTimeMs = *r.ExtendTimeMS; m.ExtendTimeMs == 0 {
 			return 0, nil, &lock.FieldError{Field: "extend_time_ms", Reason: "must be above 0"}
 		}
 	}
-	resp, err := a.calls.Renew(ctx, m)
+	resp, err := h.calls.Renew(ctx, m)
 	return http.StatusOK, renewedJSON{
 		Renewed: true, LeaseTimeMS: resp.GetLeaseTimeMs(), NewExpiresAt: resp.GetNewExpiresAtEpochMs(), SessionID: lockjson.SessionName(resp.GetSessionId()),
 	}, err
 }
 
-func (a *locksAPI) release(ctx context.Context, r *releaseJSON) (int, any, error) {
-	resp, err := a.calls.Release(ctx, &latchkeyv1.ReleaseRequest{
+func (h *Handler) release(ctx context.Context, r *releaseJSON) (int, any, error) {
+	resp, err := h.calls.Release(ctx, &latchkeyv1.ReleaseRequest{
 		LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken, RequestId: r.RequestID,
 	})
 	return http.StatusOK, releasedJSON{Released: true, Holds: resp.GetHolds()}, err
 }
 
-func (a *locksAPI) validate(ctx context.Context, r *validateJSON) (int, any, error) {
-	resp, err := a.calls.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: r.LockKey, FencingToken: r.FencingToken})
+func (h *Handler) validate(ctx context.Context, r *validateJSON) (int, any, error) {
+	resp, err := h.calls.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: r.LockKey, FencingToken: r.FencingToken})
 	return http.StatusOK, validatedJSON{Valid: resp.GetValid(), Holders: lockjson.PlacesOf(resp.GetHolders())}, err
 }
 
-func (a *locksAPI) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, any, error) {
-	_, err := a.calls.ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
+func (h *Handler) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, any, error) {
+	_, err := h.calls.ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
 		LockKey: r.LockKey, FencingToken: r.FencingToken, Reason: r.Reason,
 	})
 	return http.StatusOK, forceReleasedJSON{Released: true}, err
 }
 
-func (a *locksAPI) openSession(ctx context.Context, r *openSessionJSON) (int, any, error) {
-	resp, err := a.calls.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{ClientId: r.ClientID, TtlMs: r.TTLMS, LockKey: r.LockKey})
+func (h *Handler) openSession(ctx context.Context, r *openSessionJSON) (int, any, error) {
+	resp, err := h.calls.OpenSession(ctx, &latchkeyv1.OpenSessionRequest{ClientId: r.ClientID, TtlMs: r.TTLMS, LockKey: r.LockKey})
 	response := sessionJSONOf(resp)
 	response.ClientID = r.ClientID
 	return http.StatusOK, response, err
 }
 
-func (a *locksAPI) renewSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
+func (h *Handler) renewSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
 	id, err := sessionID(r.SessionID)
 	if err != nil {
 		return 0, nil, err
 	}
-	resp, err := a.calls.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: id})
+	resp, err := h.calls.RenewSession(ctx, &latchkeyv1.RenewSessionRequest{SessionId: id})
 	return http.StatusOK, sessionJSONOf(resp), err
 }
 
-func (a *locksAPI) closeSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
+func (h *Handler) closeSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
 	id, err := sessionID(r.SessionID)
 	if err != nil {
 		return 0, nil, err
 	}
-	_, err = a.calls.CloseSession(ctx, &latchkeyv1.CloseSessionRequest{SessionId: id})
+	_, err = h.calls.CloseSession(ctx, &latchkeyv1.CloseSessionRequest{SessionId: id})
 	return http.StatusOK, closedJSON{Closed: true}, err
 }
 
-func (a *locksAPI) get(_ http.ResponseWriter, r *http.Request, name string) (int, any, error) {
-	l, err := a.calls.Get(r.Context(), &latchkeyv1.GetRequest{LockKey: name})
+func (h *Handler) get(_ http.ResponseWriter, r *http.Request, name string) (int, any, error) {
+	l, err := h.calls.Get(r.Context(), &latchkeyv1.GetRequest{LockKey: name})
 	if err != nil {
 		return 0, nil, err
 	}
 	return http.StatusOK, lockjson.LockOf(l), nil
 }
 
-func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
+func (h *Handler) list(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 	query := r.URL.Query()
 	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Cursor: query.Get("cursor"), Holder: query.Get("holder")}
 	switch query.Get("sort") {
@@ -121,7 +121,7 @@ func (a *locksAPI) list(_ http.ResponseWriter, r *http.Request, _ string) (int, 
 		}
 		m.Limit = int32(limit)
 	}
-	resp, err := a.calls.List(r.Context(), m)
+	resp, err := h.calls.List(r.Context(), m)
 	if err != nil {
 		return 0, nil, err
 	}
