@@ -14,6 +14,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -40,7 +41,7 @@ type budgetedCall struct {
 
 	l *limiter
 	// conn is nil if it is unknown, and exchange is nil unless the call came by HTTP.
-	conn     *conn
+	conn     *clientconn.Conn
 	exchange *exchange
 	// size is the request's size in bytes if that exceeds budget.FreeBytes, and otherwise 0.
 	size          int64
@@ -48,8 +49,8 @@ type budgetedCall struct {
 	meter         budget.Meter
 	// returnsKeys is set if the keys that the backend reads go into the response, so that their memory must be reserved.
 	returnsKeys bool
-	// pinned is set while the call protects its connection from eviction. long is set while it is a stream or a lock wait.
-	pinned, long bool
+	// use determines whether the call lets its connection be evicted.
+	use clientconn.Use
 }
 
 type callKey struct{}
@@ -70,16 +71,17 @@ func callOf(ctx context.Context) *budgetedCall {
 
 // begin starts a call, which the caller must end.
 func (l *limiter) begin(ctx context.Context) (*budgetedCall, error) {
-	c, copies := &budgetedCall{l: l, conn: grpcConn(ctx)}, int64(grpcCopies)
+	c, copies := &budgetedCall{l: l, conn: clientconn.OfCall(ctx)}, int64(grpcCopies)
 	if c.conn == nil {
 		if c.exchange = l.exchangeOf(ctx); c.exchange != nil {
 			c.conn, copies = c.exchange.conn, jsonCopies
 		}
 	}
-	if !c.pin() {
+	use, ok := c.conn.BeginCall()
+	if !ok {
 		return nil, apierr.ErrTooManyRequests
 	}
-	c.conn.begin()
+	c.use = use
 	c.Context, c.meter = budget.WithClient(ctx, l.gate.clientOf(ctx, c.conn)), l.config.Budgets.Meter(copies)
 	return c, nil
 }
@@ -88,21 +90,13 @@ func (c *budgetedCall) end() {
 	c.meter.Release()
 	c.slot.Release()
 	c.request.Release()
-	c.conn.end()
-	c.vacate()
-	c.unpin()
+	c.use.End()
 }
 
 // urgent marks the call's context as urgent.
 func (c *budgetedCall) urgent(ctx context.Context) context.Context {
-	c.markHolder()
+	c.conn.MarkHolder()
 	return budget.WithUrgent(ctx)
-}
-
-func (c *budgetedCall) markHolder() {
-	if c.conn != nil && !c.conn.holder.Load() {
-		c.conn.holder.Store(true)
-	}
 }
 
 // serve admits a unary call and runs it.
@@ -114,12 +108,12 @@ func (c *budgetedCall) serve(ctx context.Context, req any, handler grpc.UnaryHan
 	return c.build(ctx, req, handler)
 }
 
-// classify returns ctx, marked as urgent if req is. If req suggests that the client holds leases, it also sets conn.holder,
-// which makes the connection's eviction less likely.
+// classify returns ctx, marked as urgent if req is. If req suggests that the client holds leases, it also marks the
+// connection, which makes its eviction less likely.
 func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 	switch req.(type) {
 	case *pb.LeaseGrantRequest, *latchkeyv1.AcquireRequest, *latchkeyv1.OpenSessionRequest:
-		c.markHolder()
+		c.conn.MarkHolder()
 	}
 	if isUrgent(req) {
 		return c.urgent(ctx)
@@ -130,17 +124,10 @@ func (c *budgetedCall) classify(ctx context.Context, req any) context.Context {
 // split detaches one call from the call group that c represents. The caller must end the result. The call takes over one of
 // the group's slots, because it may have written already and must not be refused.
 func (c *budgetedCall) split(ctx context.Context) *budgetedCall {
-	one := &budgetedCall{
-		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, slot: c.slot.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
+	return &budgetedCall{
+		Context: budget.WithClient(ctx, budget.ClientOf(c)), l: c.l, conn: c.conn, use: c.use.Split(),
+		slot: c.slot.Split(1), meter: c.l.config.Budgets.Meter(grpcCopies),
 	}
-	one.conn.begin()
-	if c.pinned {
-		one.pin()
-	}
-	if c.long {
-		one.occupy()
-	}
-	return one
 }
 
 // takeSlots counts a call, or the n small calls of a group, as in flight. Calls that wait for a leader or a lock have
@@ -177,10 +164,21 @@ func (c *budgetedCall) takeSlots(ctx context.Context, req any, mode contract.Mod
 	return err
 }
 
+// beginWait starts a watch or a lock wait. It refuses an HTTP call if only the connections reserved for short calls are
+// left. It never refuses a gRPC call, because clientv3 would not retry it.
+func (c *budgetedCall) beginWait() error {
+	refusable := c.exchange != nil
+	if !c.use.BeginWait(refusable) {
+		c.exchange.lacksConn.Store(true)
+		return apierr.ErrTooManyRequests
+	}
+	return nil
+}
+
 // admitStream counts a stream as open, and returns its context.
 func (c *budgetedCall) admitStream(method string) (ctx context.Context, err error) {
 	ctx = c
-	c.occupy()
+	c.use.Occupy()
 	if method == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ctx = c.urgent(ctx)
 	}

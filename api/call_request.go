@@ -50,7 +50,7 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 		return err
 	}
 	if c.size > 0 {
-		end := c.conn.transfer(c.l.config.Budgets.Requests, size, func() {})
+		end := c.conn.Transfer(c.l.config.Budgets.Requests, size, func() {})
 		defer end()
 	}
 	data, err := s.Read(int(size))

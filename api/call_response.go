@@ -84,10 +84,10 @@ func (c *budgetedCall) attachReservation(resp any) any {
 	held := c.meter
 	c.meter = budget.Meter{}
 	if c.exchange != nil {
-		context.AfterFunc(c.exchange.served, c.conn.jsonTransfer(held.Budget(), held.Wanted(), held.Release))
+		context.AfterFunc(c.exchange.served, c.conn.JSONTransfer(held.Budget(), held.Wanted(), held.Release))
 		return resp
 	}
-	return &reservedResponse{Message: message, end: c.conn.transfer(held.Budget(), held.Wanted(), held.Release)}
+	return &reservedResponse{Message: message, end: c.conn.Transfer(held.Budget(), held.Wanted(), held.Release)}
 }
 
 // reservedResponse is a response whose reservation ends when gRPC frees its buffer. gRPC does that when it has
@@ -146,7 +146,7 @@ func sendChunks(stream pb.KV_RangeStreamServer, chunkBytes int, read func(send f
 		if last {
 			return stream.SendMsg(c.attachReservation(resp))
 		}
-		end := c.conn.transfer(c.meter.Budget(), int64(chunkBytes), func() {})
+		end := c.conn.Transfer(c.meter.Budget(), int64(chunkBytes), func() {})
 		defer end()
 		return stream.Send(resp)
 	}

@@ -4,16 +4,14 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 )
 
-// login is a token and its user.
-type login struct{ token, user string }
-
 // clientOf returns the client that a call is charged to. It never waits, and it authorizes nothing.
-func (g *gate) clientOf(ctx context.Context, c *conn) budget.Client {
+func (g *gate) clientOf(ctx context.Context, c *clientconn.Conn) budget.Client {
 	var client budget.Client
 	if c != nil {
-		client.Conn = c.name
+		client.Conn = c.Name()
 	}
 	if token, ok := tokenOf(ctx); ok {
 		client.User = g.userOf(c, token)
@@ -24,15 +22,13 @@ func (g *gate) clientOf(ctx context.Context, c *conn) budget.Client {
 }
 
 // userOf returns the user of a token, or "". The connection, if any, caches it to save a signature check.
-func (g *gate) userOf(c *conn, token string) string {
-	if c != nil {
-		if last := c.login.Load(); last != nil && last.token == token {
-			return last.user
-		}
+func (g *gate) userOf(c *clientconn.Conn, token string) string {
+	if user, ok := c.CachedUser(token); ok {
+		return user
 	}
 	id, ok := g.tokens.Identify(token, 0)
-	if ok && c != nil {
-		c.login.Store(&login{token: token, user: id.User})
+	if ok {
+		c.CacheUser(token, id.User)
 	}
 	return id.User
 }

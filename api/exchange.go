@@ -19,6 +19,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 )
 
@@ -34,7 +35,7 @@ const (
 
 // exchange is a request to a JSON API. Its body and its response are in memory for longer than its gRPC call runs.
 type exchange struct {
-	conn *conn
+	conn *clientconn.Conn
 	// served is cancelled once the HTTP response has been written.
 	served context.Context //nolint:containedctx // lives as long as the request
 	// release ends the reservation of the body. It is idempotent, and nil if there is none.
@@ -81,7 +82,7 @@ func (l *limiter) limitHTTP(next http.Handler, maxBody int64) http.Handler {
 		}
 		served, done := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer done()
-		x, id := &exchange{conn: httpConn(r), served: served}, strconv.FormatUint(l.lastExchange.Add(1), 36)
+		x, id := &exchange{conn: clientconn.OfRequest(r), served: served}, strconv.FormatUint(l.lastExchange.Add(1), 36)
 		r = r.WithContext(metadata.AppendToOutgoingContext(context.WithValue(r.Context(), exchangeKey{}, x), exchangeHeader, id))
 		defer x.releaseBody()
 		if err := l.reserveBody(x, r, maxBody); err != nil {
@@ -119,7 +120,7 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 	}
 	client := budget.Client{Conn: r.RemoteAddr}
 	if x.conn != nil {
-		client.Conn = x.conn.name
+		client.Conn = x.conn.Name()
 	}
 	if token := r.Header.Get("Authorization"); token != "" {
 		client.User = l.gate.userOf(x.conn, strings.TrimPrefix(token, "Bearer "))
@@ -129,7 +130,7 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 	if err != nil {
 		return err
 	}
-	end := x.conn.transfer(requests, size, func() {})
+	end := x.conn.Transfer(requests, size, func() {})
 	defer end()
 	g.Shrink(bodyCopies * readAhead(r, size))
 	x.release = sync.OnceFunc(g.Release)
@@ -169,4 +170,11 @@ func gatewayStreamError(ctx context.Context, err error) *status.Status {
 		err = rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	return status.Convert(err)
+}
+
+// closeIfReserved sets "Connection: close" if the request was refused to keep connections free for short calls.
+func closeIfReserved(ctx context.Context, header http.Header) {
+	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok && x.lacksConn.Load() {
+		header.Set("Connection", "close")
+	}
 }

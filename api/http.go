@@ -12,6 +12,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/api/console"
 	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 )
@@ -94,8 +95,8 @@ func (s *Server) httpHandlers(locks latchkeyv1.LocksServer, steps *interceptors)
 	}
 	handlers := make(map[Traffic]http.Handler)
 	handlers[AllTraffic] = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		restoreTLS(r)
-		if r.ProtoMajor == http2Major && isGRPC(r.Header.Get("Content-Type")) {
+		clientconn.RestoreTLS(r)
+		if r.ProtoMajor == http2Major && clientconn.IsGRPC(r.Header.Get("Content-Type")) {
 			s.inner.ServeHTTP(w, r)
 			return
 		}
@@ -130,9 +131,9 @@ func (s *Server) counted(h http.Handler) http.Handler {
 			return
 		}
 		defer s.handlers.Done()
-		c := httpConn(r)
-		c.begin()
-		defer c.end()
+		c := clientconn.OfRequest(r)
+		c.Begin()
+		defer c.End()
 		h.ServeHTTP(w, r)
 	})
 }

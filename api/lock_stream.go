@@ -58,7 +58,7 @@ func newCallMux(c *Config) *callmux.Server {
 // Open serves a stream.
 func (s *lockStreamService) Open(stream latchkeyv1.LockStream_OpenServer) error {
 	ctx := stream.Context()
-	callOf(ctx).unpin() // an idle lock stream must not prevent eviction; each call on it pins the connection itself
+	callOf(ctx).use.Unpin() // an idle lock stream must not prevent eviction; each call on it pins the connection itself
 	p := &streamPeer{lockStreamService: s, stream: stream, wantsHints: leaderhint.Asked(ctx), tracer: newCallTracer(ctx, s.steps.limiter.config)}
 	return apierr.LockStreamStatus(s.mux.Serve(ctx, p, requestedHeartbeat(ctx)))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 )
 
@@ -18,7 +19,7 @@ const overloadLogInterval = 10 * time.Second
 // watchBudgets does the periodic work of the budgets until ctx ends.
 func (s *Server) watchBudgets(ctx context.Context) {
 	log := overloadLog{log: s.log, last: make(map[string]budget.Usage), logged: make(map[string]time.Time)}
-	periodic.Run(ctx, checkInterval, func() {
+	periodic.Run(ctx, clientconn.CheckInterval, func() {
 		s.limiter.checkLeaders()
 		s.closeStalled()
 		for _, u := range s.config.Budgets.Snapshot() {
@@ -31,9 +32,9 @@ func (s *Server) watchBudgets(ctx context.Context) {
 // a single response.
 func (s *Server) closeStalled() {
 	var closed []string
-	for _, c := range s.conns.all() {
-		if c.stallsOthers() {
-			closed = append(closed, c.name)
+	for _, c := range s.conns.All() {
+		if c.StallsOthers() {
+			closed = append(closed, c.Name())
 			_ = c.Close()
 		}
 	}

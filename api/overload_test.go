@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,11 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 )
+
+// Package clientconn evicts a connection no earlier than minIdle after its last call. It finds a stall after maxQuietChecks.
+const minIdle, maxQuietChecks = time.Second, 3
 
 // limited is a server in fake time with small budgets. Keys that begin with "dead" are on a shard without a leader.
 type limited struct {
@@ -36,6 +41,8 @@ type limited struct {
 	budgets  *budget.Set
 	listener *bufconn.Listener
 	batches  *batchingStore
+	// sent counts the bytes that the server's listener has taken from the connections of dial.
+	sent atomic.Int64
 }
 
 func withLimits(t *testing.T, limits budget.Limits, test func(*limited), options ...func(*Config)) {
@@ -68,10 +75,26 @@ func withLimits(t *testing.T, limits budget.Limits, test func(*limited), options
 	})
 }
 
+// countingConn counts the bytes written.
+type countingConn struct {
+	net.Conn
+
+	written *atomic.Int64
+}
+
+func (c countingConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.written.Add(int64(n))
+	return n, err
+}
+
 func (l *limited) dial() *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///test", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.listener.DialContext(ctx) }))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			c, err := l.listener.DialContext(ctx)
+			return countingConn{c, &l.sent}, err
+		}))
 	check(l.t, err)
 	l.t.Cleanup(func() { _ = conn.Close() })
 	return conn
@@ -158,27 +181,12 @@ func TestUnreadResponse(t *testing.T) {
 				_, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("small")})
 				check(t, err)
 				l.want(l.budgets.Responses, true, 1)
-				time.Sleep((maxQuietChecks + 3) * checkInterval)
+				time.Sleep((maxQuietChecks + 3) * clientconn.CheckInterval)
 				l.want(l.budgets.Responses, false, 0)
 				check(t, <-done)
 			})
 		})
 	}
-}
-
-func TestEncodingIsNoStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b, c := budget.New(budget.Config{Limit: 1, Queue: 1}), &conn{name: "reader"}
-		g, _ := b.TryAcquire(t.Context(), 1)
-		defer c.jsonTransfer(b, 40<<20, g.Release)()
-		go func() { _, _ = b.Acquire(t.Context(), 1) }()
-		synctest.Wait()
-		for range 3 * maxQuietChecks {
-			if c.stallsOthers() {
-				t.Fatal("the connection stalls before the server has written")
-			}
-		}
-	})
 }
 
 func TestRequestWaitsUnread(t *testing.T) {
@@ -191,7 +199,7 @@ func TestRequestWaitsUnread(t *testing.T) {
 			}
 		})()
 		l.want(l.budgets.Requests, true, 9)
-		if read := l.server.conns.all()[0].read.Load(); read > 2<<20 {
+		if read := l.sent.Load(); read > 2<<20 {
 			t.Errorf("the server has read %d bytes", read)
 		}
 		go l.post(t.Context(), "/v3/kv/put", `{"key":"bA==","value":"`+strings.Repeat("A", 1<<20)+`"}`)
@@ -210,7 +218,7 @@ func TestStuckCallsLeaveRoom(t *testing.T) {
 			_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte(key)})
 			return err
 		}
-		time.Sleep(2 * checkInterval)
+		time.Sleep(2 * clientconn.CheckInterval)
 		defer l.stall(10, func() { _ = put(kv, "dead") })()
 		defer l.stall(1, func() { _ = put(pb.NewKVClient(l.dial()), "dead") })()
 		wantStatus(t, put(kv, "dead"), codes.Unknown, "etcdserver: too many requests")
@@ -281,7 +289,7 @@ func TestDuplicateAcquireKeepsItsPosition(t *testing.T) {
 func TestStreamsAreLimited(t *testing.T) {
 	withLimits(t, budget.Limits{Streams: 1}, func(l *limited) {
 		t := l.t
-		time.Sleep(2 * checkInterval)
+		time.Sleep(2 * clientconn.CheckInterval)
 		defer l.stall(1, func() {
 			_, _ = latchkeyv1.NewLocksClient(l.dial()).AcquireStream(t.Context(),
 				&latchkeyv1.AcquireRequest{LockKey: "dead", ClientId: "c", LeaseTimeMs: 5000, BlockTimeMs: 5000})
@@ -328,7 +336,8 @@ func TestIdleConnectionsMakeRoom(t *testing.T) {
 		for _, s := range streams {
 			renew(s)
 		}
-		if u := l.server.conns.usage(); u.Used != 3 || u.Refusals != 16 {
+		all := l.budgets.Snapshot()
+		if u := all[slices.IndexFunc(all, func(u budget.Usage) bool { return u.Name == "connections" })]; u.Used != 3 || u.Refusals != 16 {
 			t.Errorf("%+v, want 3 open and 16 closed", u)
 		}
 	})
@@ -361,7 +370,7 @@ func TestLoginStorm(t *testing.T) {
 			})
 		}
 		time.Sleep(3 * time.Second)
-		holder := &budgetedCall{Context: t.Context(), conn: new(conn)}
+		holder := &budgetedCall{Context: t.Context(), conn: new(clientconn.Conn)}
 		holder.urgent(t.Context())
 		if err := errors.Join(login(t.Context(), "other", -1, 5*cost), login(holder, "storm", -2, 3*cost)); err != nil {
 			t.Errorf("another user and a lease holder: %v", err)

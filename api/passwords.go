@@ -32,7 +32,7 @@ func (p *passwordWork) withSlot(ctx context.Context, work func() error) error {
 	}
 	slot, ok := p.cpu.TryAcquire(ctx, 1)
 	if !ok {
-		if c := callOf(ctx); c != nil && c.conn != nil && c.conn.holder.Load() {
+		if c := callOf(ctx); c != nil && c.conn.IsHolder() {
 			ctx = budget.WithUrgent(ctx) // a lease holder's login is urgent: clientv3 needs it to reopen its keepalive stream
 		}
 		if deadline, ok := ctx.Deadline(); ok {

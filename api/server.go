@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,13 +14,13 @@ import (
 
 	"github.com/soheilhy/cmux"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/base/accept"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
@@ -57,7 +58,7 @@ type Server struct {
 	health    *health.Server
 	streams   *streams
 	timeline  timeline
-	conns     *connections
+	conns     *clientconn.Set
 	limiter   *limiter
 	mux       *callmux.Server
 	passwords passwordWork
@@ -104,7 +105,7 @@ func NewServer(c Config) (*Server, error) {
 		times:       newRequestTimes(),
 		paths:       newCallPaths(),
 		log:         c.Log,
-		conns:       newConnections(c.Budgets),
+		conns:       clientconn.NewSet(c.Budgets),
 		http:        make(map[Traffic]*http.Server),
 	}
 	store := &meteredStore{store: c.Backend.Store, leases: c.Backend.Leases, budgets: c.Budgets, times: s.times}
@@ -161,7 +162,7 @@ func NewServer(c Config) (*Server, error) {
 		s.http[t] = &http.Server{
 			Handler:           s.counted(h),
 			ReadHeaderTimeout: headerTimeout,
-			ConnContext:       withTLS,
+			ConnContext:       clientconn.WithTLS,
 			Protocols:         t.protocols(),
 			HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(c.MaxConcurrentStreams, math.MaxInt32))},
 			ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
@@ -191,7 +192,7 @@ func (s *Server) options(steps *interceptors, codec *countingCodec, most uint32)
 		options = append(options, grpc.StatsHandler(s.config.Tracing))
 	}
 	return append(options,
-		grpc.Creds(peerCredentials{insecure.NewCredentials()}),
+		grpc.Creds(clientconn.Credentials()),
 		grpc.ForceServerCodecV2(codec),
 		grpc.ChainStreamInterceptor(s.paceEvents),
 		grpc.MaxRecvMsgSize(s.config.MaxRequestBytes+messageOverhead),
@@ -228,6 +229,30 @@ func (s *Server) Serve(l net.Listener, t Traffic) error {
 	})
 }
 
+// ServeTLS is Serve over TLS. It overrides config.NextProtos. With AllTraffic, a connection goes to the gRPC server if its
+// client offers only HTTP/2 and its first request is a gRPC call. All others go to net/http, which also serves gRPC calls.
+func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
+	return s.serve(l, func(tracked net.Listener) error {
+		f := clientconn.NewFork(tracked, clientconn.ForkConfig{
+			TLS: config, GRPC: t.grpc(), HTTP: t != GRPCTraffic,
+			PingInterval: s.config.PingInterval, PingTimeout: s.config.PingTimeout, Log: s.log,
+		})
+		var servers sync.WaitGroup
+		if t.grpc() {
+			g := s.grpc
+			if t == AllTraffic {
+				g = s.sharedTLS
+			}
+			servers.Go(func() { s.served("grpc over TLS", g.Serve(f.GRPC())) })
+		}
+		if h := s.http[t]; h != nil {
+			servers.Go(func() { s.served("https", h.Serve(f.HTTP())) })
+		}
+		defer servers.Wait()
+		return f.Run()
+	})
+}
+
 // serve calls run with a wrapper of l that tracks and limits connections.
 func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	s.mu.Lock()
@@ -240,7 +265,7 @@ func (s *Server) serve(l net.Listener, run func(net.Listener) error) error {
 	s.mu.Unlock()
 	defer s.serving.Done()
 
-	err := run(&trackedListener{Listener: accept.Retrying(l, s.log), conns: s.conns})
+	err := run(s.conns.Listen(accept.Retrying(l, s.log)))
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -323,7 +348,7 @@ func (s *Server) awaitHandlers(ctx context.Context) {
 
 // closeConns closes every connection, including those whose protocol is still unknown and that no server owns yet.
 func (s *Server) closeConns() {
-	for _, c := range s.conns.all() {
+	for _, c := range s.conns.All() {
 		_ = c.Close()
 	}
 }

@@ -13,6 +13,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 )
 
 // eventMessageOverhead is the memory in bytes that gRPC's write queue needs for a message, in addition to its payload.
@@ -38,8 +39,8 @@ func (s *Server) paceEvents(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	if c != nil {
 		paced.conn = &eventConn{conn: c, log: s.log}
 		droppable = paced.conn
-		c.watches.Add(1)
-		defer c.watches.Add(-1)
+		c.BeginWatch()
+		defer c.EndWatch()
 		if err := callOf(ctx).beginWait(); err != nil {
 			return err
 		}
@@ -120,7 +121,7 @@ func (s *eventStream) send(m any) error {
 
 // eventConn is a connection as a delivery.Conn.
 type eventConn struct {
-	conn *conn
+	conn *clientconn.Conn
 	log  *slog.Logger
 	// firstByte is the connection's count of written bytes, plus 1, from when the latest message went to the JSON
 	// gateway. Until the output reaches it, the gateway is still encoding that message. It is 0 before the first message.
@@ -128,15 +129,15 @@ type eventConn struct {
 }
 
 // Encoding reports whether the JSON gateway is still encoding the last message, which can take seconds on a busy node.
-func (c *eventConn) Encoding() bool { return c.conn.offered.Load() < c.firstByte.Load() }
+func (c *eventConn) Encoding() bool { return c.conn.Offered() < c.firstByte.Load() }
 
 // Written returns the bytes written so far.
-func (c *eventConn) Written() int64 { return c.conn.written.Load() }
+func (c *eventConn) Written() int64 { return c.conn.Written() }
 
 // Drop closes the connection, and logs that once.
 func (c *eventConn) Drop() {
 	if c.conn.Close() == nil {
 		c.log.LogAttrs(context.Background(), slog.LevelWarn, "closed a connection that does not read its events",
-			slog.String("client", c.conn.name))
+			slog.String("client", c.conn.Name()))
 	}
 }

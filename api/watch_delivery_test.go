@@ -71,8 +71,8 @@ func TestUnreadEventsAreBounded(t *testing.T) {
 }
 
 func (s *Server) hasConn(from net.Addr) bool {
-	for _, c := range s.conns.all() {
-		if c.name == from.String() {
+	for _, c := range s.conns.All() {
+		if c.Name() == from.String() {
 			return true
 		}
 	}

@@ -25,7 +25,7 @@ var contextReaders = []string{
 	"api/call.go", "internal/admission/budget/client.go", "internal/admission/budget/meter.go",
 	"internal/admission/delivery/stream.go", "internal/admission/tenant/batch.go",
 	// The connection, which gRPC, net/http and cobra pass to a handler only in its context.
-	"api/conn.go", "api/conn_reserve.go", "api/exchange.go", "api/sniff.go", "api/watch_relay.go",
+	"api/exchange.go", "api/watch_relay.go", "internal/api/clientconn/conn.go", "internal/api/clientconn/sniff.go",
 	"internal/api/callmux/call.go", "internal/command/diagnose.go",
 	// The application's own values.
 	"client/lead.go",

@@ -1,4 +1,4 @@
-package api
+package clientconn
 
 import (
 	"sync"
@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// checkInterval is how often the server checks its budgets.
-	checkInterval = time.Second
+	// CheckInterval is how often the server checks its budgets.
+	CheckInterval = time.Second
 	// A transfer has stalled if its connection moves less than minProgress bytes in each of maxQuietChecks intervals.
 	minProgress, maxQuietChecks = 64 << 10, 3
 	// Traffic of other streams can hide a stall. So a transfer also counts as stalled if it lasts longer than
@@ -29,15 +29,15 @@ type transfer struct {
 	checksLeft, quietChecks int64
 }
 
-// transfer starts a transfer of size bytes. release is called once when it ends, at the latest when the
+// Transfer starts a transfer of size bytes. release is called once when it ends, at the latest when the
 // connection closes. c may be nil.
-func (c *conn) transfer(from *budget.Budget, size int64, release func()) (end func()) {
+func (c *Conn) Transfer(from *budget.Budget, size int64, release func()) (end func()) {
 	return c.track(&transfer{from: from, after: -1}, size, release)
 }
 
-// jsonTransfer starts the transfer of a response that has yet to be encoded as JSON. Encoding can take seconds
+// JSONTransfer starts the transfer of a response that has yet to be encoded as JSON. Encoding can take seconds
 // on a busy node, so silence before the connection's next write does not count as a stall.
-func (c *conn) jsonTransfer(from *budget.Budget, size int64, release func()) (end func()) {
+func (c *Conn) JSONTransfer(from *budget.Budget, size int64, release func()) (end func()) {
 	t := &transfer{from: from}
 	if c != nil {
 		t.after = c.written.Load()
@@ -45,7 +45,7 @@ func (c *conn) jsonTransfer(from *budget.Budget, size int64, release func()) (en
 	return c.track(t, size, release)
 }
 
-func (c *conn) track(t *transfer, size int64, release func()) (end func()) {
+func (c *Conn) track(t *transfer, size int64, release func()) (end func()) {
 	if c == nil {
 		return sync.OnceFunc(release)
 	}
@@ -55,9 +55,9 @@ func (c *conn) track(t *transfer, size int64, release func()) (end func()) {
 		delete(c.transfers, t)
 		c.mu.Unlock()
 		release()
-		c.end()
+		c.End()
 	})
-	c.begin()
+	c.Begin()
 	c.mu.Lock()
 	if c.transfers == nil {
 		c.transfers = make(map[*transfer]struct{})
@@ -71,9 +71,9 @@ func (c *conn) track(t *transfer, size int64, release func()) (end func()) {
 	return t.end
 }
 
-// stallsOthers reports whether a stalled transfer holds memory that another connection waits for. It must be called once
-// per checkInterval.
-func (c *conn) stallsOthers() (stalls bool) {
+// StallsOthers reports whether a stalled transfer holds memory that another connection waits for. It must be called once
+// per CheckInterval.
+func (c *Conn) StallsOthers() (stalls bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	moved := c.read.Load() + c.written.Load()
@@ -81,7 +81,8 @@ func (c *conn) stallsOthers() (stalls bool) {
 	c.moved = moved
 	for t := range c.transfers {
 		t.checksLeft--
-		if t.quietChecks++; !quiet || c.offered.Load() <= t.after {
+		t.quietChecks++
+		if !quiet || c.offered.Load() <= t.after {
 			t.quietChecks = 0
 		}
 		stalls = stalls || (t.quietChecks > maxQuietChecks || t.checksLeft < 0) && t.from.Contended(c.name)

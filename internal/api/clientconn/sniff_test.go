@@ -1,4 +1,4 @@
-package api
+package clientconn
 
 import (
 	"bufio"
@@ -30,7 +30,7 @@ func TestSnifferKeepsOnlyLiveConnections(t *testing.T) {
 			io.Copy(io.Discard, client)
 		}()
 		began := time.Now()
-		s := &sniffer{conn: server, from: bufio.NewReader(server), config: &Config{PingInterval: time.Hour, PingTimeout: time.Second}}
+		s := &sniffer{conn: server, from: bufio.NewReader(server), config: &ForkConfig{PingInterval: time.Hour, PingTimeout: time.Second}}
 		if _, err := s.firstIsGRPC(); err == nil || time.Since(began) != 4*time.Hour+time.Second {
 			t.Errorf("ended after %v: %v", time.Since(began), err)
 		}

@@ -1,4 +1,4 @@
-package api
+package clientconn
 
 import (
 	"bufio"
@@ -50,7 +50,7 @@ func (r *replayed) Write(p []byte) (int, error) { return r.to.Write(p) }
 // SETTINGS, for which clients wait, and pings.
 type sniffer struct {
 	conn   net.Conn
-	config *Config
+	config *ForkConfig
 	from   *bufio.Reader
 	// seen has the bytes to replay.
 	seen bytes.Buffer
@@ -62,9 +62,10 @@ var errNoPreface = errors.New("the client sent no HTTP/2 preface")
 
 // sniff reads an HTTP/2 connection up to its first request and reports whether that is a gRPC call. The returned
 // connection replays from the start, without the pings.
-func sniff(c *tls.Conn, config *Config) (_ net.Conn, grpc bool, err error) {
+func sniff(c *tls.Conn, config *ForkConfig) (_ net.Conn, grpc bool, err error) {
 	s := &sniffer{conn: c, config: config, from: bufio.NewReaderSize(c, frameHead)}
-	if grpc, err = s.firstIsGRPC(); err != nil {
+	grpc, err = s.firstIsGRPC()
+	if err != nil {
 		return nil, false, err
 	}
 	r := &replayed{Conn: c, state: c.ConnectionState(), from: io.MultiReader(&s.seen, s.from), to: &ackDropper{to: c, done: !s.acked}}
@@ -91,7 +92,8 @@ func (s *sniffer) firstIsGRPC() (bool, error) {
 		before := s.seen.Len()
 		limited.N = sniffBytes
 		var frame http2.Frame
-		if frame, err = s.next(framer); err != nil {
+		frame, err = s.next(framer)
+		if err != nil {
 			break
 		}
 		switch f := frame.(type) {
@@ -101,10 +103,12 @@ func (s *sniffer) firstIsGRPC() (bool, error) {
 			return false, nil
 		case *http2.SettingsFrame:
 			if !f.IsAck() && !s.acked {
-				s.acked, err = true, framer.WriteSettingsAck()
+				s.acked = true
+				err = framer.WriteSettingsAck()
 			}
 		case *http2.PingFrame:
-			if s.seen.Truncate(before); !f.IsAck() {
+			s.seen.Truncate(before)
+			if !f.IsAck() {
 				err = framer.WritePing(true, f.Data)
 			}
 		}
@@ -124,7 +128,8 @@ func (s *sniffer) next(framer *http2.Framer) (http2.Frame, error) {
 	_, err := s.from.Peek(1)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.allow(s.config.PingTimeout)
-		if err = framer.WritePing(false, [8]byte{}); err == nil {
+		err = framer.WritePing(false, [8]byte{})
+		if err == nil {
 			_, err = s.from.Peek(1)
 		}
 	}
@@ -143,14 +148,14 @@ func (s *sniffer) allow(d time.Duration) {
 func isCall(fields []hpack.HeaderField) bool {
 	for _, f := range fields {
 		if f.Name == "content-type" {
-			return isGRPC(f.Value)
+			return IsGRPC(f.Value)
 		}
 	}
 	return false
 }
 
-// isGRPC reports whether a content type is gRPC's.
-func isGRPC(contentType string) bool { return strings.HasPrefix(contentType, "application/grpc") }
+// IsGRPC reports whether a content type is gRPC's.
+func IsGRPC(contentType string) bool { return strings.HasPrefix(contentType, "application/grpc") }
 
 // ackFilter drops the acknowledgement of sniff's SETTINGS frame. net/http closes a connection that acknowledges more
 // SETTINGS than net/http has sent.
@@ -234,8 +239,8 @@ func (a *ackDropper) Write(p []byte) (int, error) {
 // tlsKey is the context key for the TLS state of a replayed connection, which net/http treats as plaintext.
 type tlsKey struct{}
 
-// withTLS stores the TLS state of a sniffed connection in its requests' context, because net/http sees it as plaintext.
-func withTLS(ctx context.Context, c net.Conn) context.Context {
+// WithTLS stores the TLS state of a sniffed connection in its requests' context, because net/http sees it as plaintext.
+func WithTLS(ctx context.Context, c net.Conn) context.Context {
 	r, ok := c.(*replayed)
 	if !ok {
 		return ctx
@@ -243,8 +248,8 @@ func withTLS(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, tlsKey{}, r.state)
 }
 
-// restoreTLS sets the TLS state of a request from its context.
-func restoreTLS(r *http.Request) {
+// RestoreTLS sets the TLS state of a request from its context.
+func RestoreTLS(r *http.Request) {
 	if state, ok := r.Context().Value(tlsKey{}).(tls.ConnectionState); ok && r.TLS == nil {
 		r.TLS = &state
 	}

@@ -1,4 +1,4 @@
-package api
+package clientconn
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 )
 
 const (
@@ -26,42 +27,17 @@ const (
 // The protocols that a server offers in a TLS handshake.
 const protoHTTP2, protoHTTP1 = "h2", "http/1.1"
 
-// ServeTLS is Serve over TLS. It overrides config.NextProtos. With AllTraffic, a connection goes to the gRPC server if its
-// client offers only HTTP/2 and its first request is a gRPC call. All others go to net/http, which also serves gRPC calls.
-func (s *Server) ServeTLS(l net.Listener, t Traffic, config *tls.Config) error {
-	return s.serve(l, func(tracked net.Listener) error {
-		f := &fork{
-			listener: tracked, server: s, traffic: t, config: forkingConfig(config, t),
-			grpc: make(chan net.Conn), http: make(chan net.Conn), done: make(chan struct{}),
-			rejections: rate.Sometimes{Interval: rejectionLogInterval},
-		}
-		var servers sync.WaitGroup
-		if t.grpc() {
-			g := s.grpc
-			if t == AllTraffic {
-				g = s.sharedTLS
-			}
-			servers.Go(func() { s.served("grpc over TLS", g.Serve(&branch{f, f.grpc})) })
-		}
-		if h := s.http[t]; h != nil {
-			servers.Go(func() { s.served("https", h.Serve(&branch{f, f.http})) })
-		}
-		defer servers.Wait()
-		return f.run()
-	})
-}
-
-// forkingConfig returns a copy of config that sets the ALPN protocols, and records whether a client offers only HTTP/2.
-func forkingConfig(config *tls.Config, t Traffic) *tls.Config {
-	config = config.Clone()
+// forkingConfig returns a copy of c.TLS that sets the ALPN protocols, and records whether a client offers only HTTP/2.
+func forkingConfig(c *ForkConfig) *tls.Config {
+	config := c.TLS.Clone()
 	inner := config.GetConfigForClient
 	config.NextProtos = []string{protoHTTP2, protoHTTP1}
-	if t == GRPCTraffic {
+	if !c.HTTP {
 		config.NextProtos = []string{protoHTTP2}
 	}
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		if c, ok := hello.Conn.(*conn); ok {
-			c.onlyHTTP2 = slices.Contains(hello.SupportedProtos, protoHTTP2) &&
+		if client, ok := hello.Conn.(*Conn); ok {
+			client.onlyHTTP2 = slices.Contains(hello.SupportedProtos, protoHTTP2) &&
 				!slices.Contains(hello.SupportedProtos, protoHTTP1)
 		}
 		if inner == nil {
@@ -77,12 +53,23 @@ func forkingConfig(config *tls.Config, t Traffic) *tls.Config {
 	return config
 }
 
-// fork accepts connections, performs their TLS handshakes and passes each to the gRPC or the HTTP server.
-type fork struct {
+// ForkConfig configures a Fork.
+type ForkConfig struct {
+	// TLS is copied, and its NextProtos are overridden.
+	TLS *tls.Config
+	// GRPC and HTTP select the servers. With both, a connection goes to gRPC if its client offers only HTTP/2 and its first
+	// request is a gRPC call.
+	GRPC, HTTP bool
+	// Until that request, the fork pings a client that is idle for PingInterval. PingTimeout bounds the wait for the reply.
+	PingInterval, PingTimeout time.Duration
+	Log                       *slog.Logger
+}
+
+// Fork accepts connections, performs their TLS handshakes and passes each to the gRPC or the HTTP server.
+type Fork struct {
 	listener   net.Listener
-	server     *Server
-	traffic    Traffic
-	config     *tls.Config
+	config     ForkConfig
+	tls        *tls.Config
 	grpc, http chan net.Conn
 	// done is closed when the listener is.
 	done chan struct{}
@@ -91,9 +78,24 @@ type fork struct {
 	rejections rate.Sometimes
 }
 
-// run accepts connections until the listener fails or is closed. It returns when
+// NewFork returns a fork of l, which must come from Set.Listen.
+func NewFork(l net.Listener, c ForkConfig) *Fork {
+	return &Fork{
+		listener: l, config: c, tls: forkingConfig(&c),
+		grpc: make(chan net.Conn), http: make(chan net.Conn), done: make(chan struct{}),
+		rejections: rate.Sometimes{Interval: rejectionLogInterval},
+	}
+}
+
+// GRPC returns the listener for a gRPC server, which must use Credentials. Closing it closes the fork.
+func (f *Fork) GRPC() net.Listener { return &branch{f, f.grpc} }
+
+// HTTP returns the listener for an HTTP server, which must use WithTLS and RestoreTLS. Closing it closes the fork.
+func (f *Fork) HTTP() net.Listener { return &branch{f, f.http} }
+
+// Run accepts connections until the listener fails or is closed. It returns when
 // the last handshake has ended.
-func (f *fork) run() error {
+func (f *Fork) Run() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var handshakes sync.WaitGroup
 	defer handshakes.Wait()
@@ -109,8 +111,8 @@ func (f *fork) run() error {
 }
 
 // handshake performs the TLS handshake and passes the connection to its server.
-func (f *fork) handshake(ctx context.Context, raw net.Conn) {
-	secure := tls.Server(raw, f.config)
+func (f *Fork) handshake(ctx context.Context, raw net.Conn) {
+	secure := tls.Server(raw, f.tls)
 	bounded, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := secure.HandshakeContext(bounded); err != nil {
@@ -119,18 +121,20 @@ func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 		return
 	}
 	to, served := (chan<- net.Conn)(f.http), net.Conn(secure)
-	if c, ok := raw.(*conn); ok && c.onlyHTTP2 && f.traffic == AllTraffic {
+	if c, ok := raw.(*Conn); ok && c.onlyHTTP2 && f.config.GRPC && f.config.HTTP {
 		stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-		sniffed, grpc, err := sniff(secure, &f.server.config)
-		if stop(); err != nil {
+		sniffed, grpc, err := sniff(secure, &f.config)
+		stop()
+		if err != nil {
 			_ = raw.Close()
 			return
 		}
-		if served = sniffed; grpc {
+		served = sniffed
+		if grpc {
 			to = f.grpc
 		}
 	}
-	if f.traffic == GRPCTraffic {
+	if !f.config.HTTP {
 		to = f.grpc
 	}
 	select {
@@ -142,18 +146,18 @@ func (f *fork) handshake(ctx context.Context, raw net.Conn) {
 
 // logFailure logs a failed handshake at debug level, and a sample of them as warnings. A TCP health check
 // or a shutdown causes no warning.
-func (f *fork) logFailure(ctx context.Context, client net.Addr, err error) {
+func (f *Fork) logFailure(ctx context.Context, client net.Addr, err error) {
 	attrs := []slog.Attr{slog.String("client", client.String()), slog.Any("error", err)}
-	f.server.log.LogAttrs(ctx, slog.LevelDebug, "a TLS handshake failed", attrs...)
+	f.config.Log.LogAttrs(ctx, slog.LevelDebug, "a TLS handshake failed", attrs...)
 	if ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
 		return
 	}
 	f.rejections.Do(func() {
-		f.server.log.LogAttrs(ctx, slog.LevelWarn, "rejected a client's TLS connection; check its certificate and TLS settings", attrs...)
+		f.config.Log.LogAttrs(ctx, slog.LevelWarn, "rejected a client's TLS connection; check its certificate and TLS settings", attrs...)
 	})
 }
 
-func (f *fork) close() error {
+func (f *Fork) close() error {
 	var err error
 	f.once.Do(func() {
 		close(f.done)
@@ -164,7 +168,7 @@ func (f *fork) close() error {
 
 // branch is the listener of one server of a fork. Closing it closes the fork.
 type branch struct {
-	fork  *fork
+	fork  *Fork
 	conns <-chan net.Conn
 }
 
@@ -183,6 +187,11 @@ func (b *branch) Close() error { return b.fork.close() }
 
 // Addr returns the address that the fork accepts on.
 func (b *branch) Addr() net.Addr { return b.fork.listener.Addr() }
+
+// Credentials returns the transport credentials for a gRPC server that serves plaintext connections and those of a Fork.
+func Credentials() credentials.TransportCredentials {
+	return peerCredentials{insecure.NewCredentials()}
+}
 
 // peerCredentials gives gRPC the client certificates of a connection whose TLS handshake is already complete.
 type peerCredentials struct {

@@ -1,4 +1,4 @@
-package api
+package clientconn
 
 import (
 	"cmp"
@@ -19,20 +19,6 @@ const (
 	evicted = math.MinInt64 / 2
 )
 
-// pin keeps the call's connection from being evicted until unpin. It returns false if it is already evicted.
-func (c *budgetedCall) pin() bool {
-	c.pinned = c.conn != nil && c.conn.pins.Add(1) > 0
-	return c.pinned || c.conn == nil
-}
-
-// unpin is called when a call ends, or starts a wait of unknown length that its client can resume. It is idempotent.
-func (c *budgetedCall) unpin() {
-	if c.pinned {
-		c.pinned = false
-		c.conn.pins.Add(-1)
-	}
-}
-
 // evictionCost is what a client loses with its connection.
 type evictionCost int
 
@@ -47,7 +33,7 @@ const (
 
 // evictable is a connection that could make room. The zero value is none.
 type evictable struct {
-	conn *conn
+	conn *Conn
 	cost evictionCost
 	idle time.Duration
 	// siblings counts the open connections from the same client host.
@@ -80,7 +66,7 @@ const (
 )
 
 // evictLocked removes a victim and returns it for the caller to close, or returns nil.
-func (cs *connections) evictLocked(host string, among candidates) *conn {
+func (cs *Set) evictLocked(host string, among candidates) *Conn {
 	victim := cs.victimLocked(host, among)
 	if victim == nil || !victim.pins.CompareAndSwap(0, evicted) {
 		return nil
@@ -92,7 +78,7 @@ func (cs *connections) evictLocked(host string, among candidates) *conn {
 // victimLocked returns the connection to evict for a new one from host, or nil. If host uses more than half of
 // the connection limit, the victim must be from host too. Lock holders' connections are spared unless they fill
 // more than half of the limit, as can happen if clients leak them.
-func (cs *connections) victimLocked(host string, among candidates) *conn {
+func (cs *Set) victimLocked(host string, among candidates) *Conn {
 	var ordinary, holder evictable
 	now, holders, onlyOwn := time.Now(), 0, cs.hosts[host] > cs.limit/2
 	for c := range cs.open {
@@ -112,7 +98,8 @@ func (cs *connections) victimLocked(host string, among candidates) *conn {
 		case holds:
 			e.cost = costsRenewal
 		}
-		if e.siblings = cs.hosts[c.host]; holds {
+		e.siblings = cs.hosts[c.host]
+		if holds {
 			holder, holders = holder.or(e), holders+1
 		} else {
 			ordinary = ordinary.or(e)
