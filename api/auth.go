@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -21,7 +22,7 @@ type authService struct {
 	tokens  auth.Tokens
 	gate    *gate
 	headers headers
-	rules   *rules
+	rules   *validate.Rules
 	// cost is the bcrypt cost.
 	cost      int
 	passwords *passwordWork
@@ -36,7 +37,7 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.ResponseHeader, error) {
 		id := auth.From(ctx)
 		r.Header = nil
-		if err := s.rules.entrySize(id, r); err != nil {
+		if err := s.rules.EntrySize(id, r); err != nil {
 			return nil, err
 		}
 		r.Header = &pb.RequestHeader{Username: id.User, AuthRevision: id.Revision}
@@ -55,7 +56,7 @@ func read[Response any](
 ) (Response, error) {
 	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (none Response, err error) {
 		id := auth.From(ctx)
-		if err := s.rules.entrySize(id, r); err != nil {
+		if err := s.rules.EntrySize(id, r); err != nil {
 			return none, err
 		}
 		users, err := s.users.ConfirmUsers(ctx)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/locktxn"
 )
@@ -19,7 +20,7 @@ type kvService struct {
 
 	store   contract.Store
 	headers headers
-	rules   *rules
+	rules   *validate.Rules
 	admit   *admission
 	gate    *gate
 	usage   *usage.Recorder
@@ -31,7 +32,7 @@ var _ pb.KVServer = (*kvService)(nil)
 
 // Range reads keys at one revision.
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := checkRange(r); err != nil {
+	if err := validate.Range(r); err != nil {
 		return nil, err
 	}
 	return readAsCaller(ctx, s, s.store.Read, contract.Query{Range: r})
@@ -53,7 +54,7 @@ func readAsCaller[Request any](
 
 // RangeStream is Range in chunks of about MaxRequestBytes. The last chunk has Header, More and Count.
 func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
-	if err := checkRangeStream(r); err != nil {
+	if err := validate.RangeStream(r); err != nil {
 		return err
 	}
 	ctx := stream.Context()
@@ -61,8 +62,8 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 		return apierr.EndOf(ctx)
 	}
 	_, err := checked(ctx, s.gate, needNothing, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, sendChunks(stream, s.rules.maxRequestBytes, func(send func(*pb.RangeResponse) error) error {
-			return s.store.RangeStream(ctx, r, s.rules.maxRequestBytes, func(chunk *pb.RangeResponse) error {
+		return struct{}{}, sendChunks(stream, s.rules.MaxRequestBytes, func(send func(*pb.RangeResponse) error) error {
+			return s.store.RangeStream(ctx, r, s.rules.MaxRequestBytes, func(chunk *pb.RangeResponse) error {
 				if chunk.Header != nil {
 					chunk.Header = s.headers.fill(chunk.Header)
 				}

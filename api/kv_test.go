@@ -179,3 +179,16 @@ func TestRangeStream(t *testing.T) {
 	_, err = stream.Recv()
 	wantStatus(t, err, codes.Unimplemented, "RangeStream does not support revision filters")
 }
+
+// TestSizeLimitPasses checks that a transaction that only reads is never too large,
+// and one that writes is.
+func TestSizeLimitPasses(t *testing.T) {
+	r := start(t, func(c *Config) { c.MaxRequestBytes = 100 })
+	read := &pb.TxnRequest{Success: ops(opGet(strings.Repeat("k", 200)))}
+	if _, err := r.kv.Txn(t.Context(), read); err != nil {
+		t.Errorf("read: %v", err)
+	}
+	write := &pb.TxnRequest{Success: ops(opPut(strings.Repeat("k", 200)))}
+	_, err := r.kv.Txn(t.Context(), write)
+	wantStatus(t, err, codes.InvalidArgument, "etcdserver: request is too large")
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -20,7 +21,7 @@ type leaseService struct {
 
 	leases  contract.Leases
 	headers headers
-	rules   *rules
+	rules   *validate.Rules
 	admit   *admission
 	streams *streams
 	gate    *gate
@@ -51,12 +52,12 @@ func (s *leaseService) grant(ctx context.Context, r *pb.LeaseGrantRequest, cost 
 		if cost > 0 && s.leases.LeaseOutOfSpace(r.GetID()) {
 			return nil, apierr.DiskFullError{}
 		}
-		if r.GetTTL() > maxLeaseTTL {
+		if r.GetTTL() > validate.MaxLeaseTTL {
 			return nil, apierr.ErrLeaseTTLTooLarge
 		}
 		return s.leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{
 			ID:  r.GetID(),
-			TTL: max(r.GetTTL(), s.rules.minLeaseTTL),
+			TTL: max(r.GetTTL(), s.rules.MinLeaseTTL),
 		})
 	})
 	if err != nil {

@@ -45,4 +45,4 @@ func (lockStore) Stopping(ctx context.Context) bool {
 }
 
 // MinTTL returns the shortest TTL of a lease in seconds.
-func (s lockStore) MinTTL() int64 { return s.lease.rules.minLeaseTTL }
+func (s lockStore) MinTTL() int64 { return s.lease.rules.MinLeaseTTL }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -67,7 +68,7 @@ func typeOfWrite(w *contract.Write) string {
 	case *pb.DeleteRangeRequest:
 		return "DeleteRange"
 	case *pb.TxnRequest:
-		if isReadOnly(r) {
+		if validate.IsReadOnly(r) {
 			return "ReadonlyTxn"
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -27,7 +28,7 @@ const (
 
 // admission rejects writes that are too large, exceed a quota or are forbidden by an alarm.
 type admission struct {
-	rules   *rules
+	rules   *validate.Rules
 	cluster contract.Cluster
 	// size returns the logical size in bytes of all retained versions and of the leases.
 	size func() int64
@@ -74,7 +75,7 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 // write rejects a write if it is too large, its context has ended, or an alarm forbids it. It confirms an alarm with a read
 // barrier, because another node may have disarmed it. If the barrier fails, its error tells the client to try elsewhere.
 func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, grows bool) error {
-	if err := a.rules.size(auth.From(ctx), bytes); err != nil {
+	if err := a.rules.Size(auth.From(ctx), bytes); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {

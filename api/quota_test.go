@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -118,7 +119,7 @@ func TestLeasesFillTheQuota(t *testing.T) {
 	var err error
 	granted := int64(0)
 	for granted < 1000 {
-		if _, err = r.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: granted + 1, TTL: maxLeaseTTL}); err != nil {
+		if _, err = r.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: granted + 1, TTL: validate.MaxLeaseTTL}); err != nil {
 			break
 		}
 		granted++
@@ -166,7 +167,7 @@ func TestCorruptAlarm(t *testing.T) {
 		"Txn":         func() error { _, err := r.kv.Txn(ctx, &pb.TxnRequest{Success: ops(opDel("k", ""))}); return err },
 		"Compact":     func() error { _, err := r.kv.Compact(ctx, &pb.CompactionRequest{Revision: 1}); return err },
 		"Grant": func() error {
-			_, err := r.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: maxLeaseTTL + 1})
+			_, err := r.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: validate.MaxLeaseTTL + 1})
 			return err
 		},
 		"Revoke": func() error { _, err := r.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 1}); return err },

@@ -11,6 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -34,12 +35,9 @@ type services struct {
 func (s *Server) services() *services {
 	c, b := &s.config, &s.config.Backend
 	h := headers{cluster: b.Cluster, revision: b.Maintenance.Revision}
-	ru := &rules{
-		maxTxnOps:       c.MaxTxnOps,
-		maxRequestBytes: c.MaxRequestBytes,
-		envelope:        envelopeOf(b.Cluster.MemberID()),
-		minLeaseTTL:     c.shortestLease(),
-	}
+	ru := validate.NewRules(b.Cluster.MemberID(), validate.Limits{
+		MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, MinLeaseTTL: c.shortestLease(),
+	})
 	admit := &admission{
 		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}

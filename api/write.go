@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -52,13 +53,15 @@ func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWrite, earlier int) (invalid error) {
 	switch tenants := b.Quota == contract.WithinQuota; r := w.Request.(type) {
 	case *pb.PutRequest:
-		if w.cost, invalid = costPut(r), checkPut(r); tenants && s.admit.needsReview(r) {
+		w.cost, invalid = costPut(r), validate.Put(r)
+		if tenants && s.admit.needsReview(r) {
 			w.reviewed = contract.AsTxn(r)
 		}
 	case *pb.DeleteRangeRequest:
-		invalid = checkDeleteRange(r)
+		invalid = validate.DeleteRange(r)
 	case *pb.TxnRequest:
-		if w.cost, invalid = costTxn(r), s.rules.txn(r); tenants && anyPut(r, s.admit.needsReview) {
+		w.cost, invalid = costTxn(r), s.rules.Txn(r)
+		if tenants && anyPut(r, s.admit.needsReview) {
 			w.reviewed = r
 		}
 	case *lockcmd.Command:
@@ -105,7 +108,7 @@ func (s *kvService) writeAsCaller(ctx context.Context, b contract.Batch, writes 
 
 // admitWrite makes the checks that follow authentication. A read-only transaction may have any size, and passes every alarm.
 func (s *kvService) admitWrite(ctx context.Context, mode contract.Mode, w *clientWrite) error {
-	if r, ok := w.Request.(*pb.TxnRequest); ok && isReadOnly(r) {
+	if r, ok := w.Request.(*pb.TxnRequest); ok && validate.IsReadOnly(r) {
 		return nil
 	}
 	err := s.admit.write(ctx, mode, w.Size(), w.cost > 0)

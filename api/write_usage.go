@@ -4,6 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
@@ -27,7 +28,7 @@ func (a attribution) write(w *contract.Write) {
 			a.deletion(r, result)
 		}
 	case *pb.TxnRequest:
-		if result, ok := w.Result.(*pb.TxnResponse); ok && !a.txn(r, result) && len(r.GetCompare()) > 0 && !isReadOnly(r) {
+		if result, ok := w.Result.(*pb.TxnResponse); ok && !a.txn(r, result) && len(r.GetCompare()) > 0 && !validate.IsReadOnly(r) {
 			a.to.Record(a.user, r.GetCompare()[0].GetKey(), 1, 0)
 		}
 	case *lockcmd.Command:

@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	"errors"
@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
@@ -61,14 +60,10 @@ func compares(n int) []*pb.Compare {
 	return out
 }
 
-func testRules() *rules {
-	return &rules{
-		maxTxnOps:       DefaultMaxTxnOps,
-		maxRequestBytes: DefaultMaxRequestBytes,
-		envelope:        envelopeOf(testMember),
-		minLeaseTTL:     2,
-	}
-}
+// etcd's defaults.
+var testLimits = Limits{MaxTxnOps: 128, MaxRequestBytes: maxBytes}
+
+const maxBytes, testMember = 3 << 19, 0x8e9e05c52164694d
 
 func TestCheckRange(t *testing.T) {
 	key := []byte("k")
@@ -95,11 +90,11 @@ func TestCheckRange(t *testing.T) {
 		"sort before filters": {&pb.RangeRequest{Key: key, SortOrder: pb.RangeRequest_DESCEND, MinModRevision: 1}, nil, apierr.ErrStreamSort},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := checkRange(tc.r); !errors.Is(got, tc.want) {
-				t.Errorf("checkRange = %v, want %v", got, tc.want)
+			if got := Range(tc.r); !errors.Is(got, tc.want) {
+				t.Errorf("Range = %v, want %v", got, tc.want)
 			}
-			if got := checkRangeStream(tc.r); !errors.Is(got, tc.stream) {
-				t.Errorf("checkRangeStream = %v, want %v", got, tc.stream)
+			if got := RangeStream(tc.r); !errors.Is(got, tc.stream) {
+				t.Errorf("RangeStream = %v, want %v", got, tc.stream)
 			}
 		})
 	}
@@ -122,7 +117,7 @@ func TestCheckPut(t *testing.T) {
 		"negative lease kept": {&pb.PutRequest{Key: key, Lease: -1, IgnoreLease: true}, apierr.ErrLeaseProvided},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := checkPut(tc.r); !errors.Is(got, tc.want) {
+			if got := Put(tc.r); !errors.Is(got, tc.want) {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
@@ -162,7 +157,7 @@ func TestCheckTxn(t *testing.T) {
 		"then and else":       {&pb.TxnRequest{Success: ops(opPut("a")), Failure: ops(opPut("a"))}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := testRules().txn(tc.r); !errors.Is(got, tc.want) {
+			if got := NewRules(testMember, testLimits).Txn(tc.r); !errors.Is(got, tc.want) {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})
@@ -181,7 +176,7 @@ func TestIsReadOnly(t *testing.T) {
 		"nested gets":  {&pb.TxnRequest{Success: ops(opTxn(many(1), nil))}, false},
 		"nested empty": {&pb.TxnRequest{Success: ops(opTxn(nil, nil))}, false},
 	} {
-		if got := isReadOnly(tc.r); got != tc.want {
+		if got := IsReadOnly(tc.r); got != tc.want {
 			t.Errorf("%s: got %v, want %v", name, got, tc.want)
 		}
 	}
@@ -194,8 +189,7 @@ func TestSizeLimit(t *testing.T) {
 		for _, id := range []auth.Identity{
 			{}, {User: "u", Revision: 1}, {Revision: 300}, {User: strings.Repeat("u", 110), Revision: 1 << 40}, {User: strings.Repeat("u", 300)},
 		} {
-			ru := testRules()
-			ru.envelope = envelopeOf(member)
+			ru := NewRules(member, testLimits)
 			ctx := auth.With(t.Context(), id)
 			entry := func(r *pb.PutRequest) int {
 				return proto.Size(&pb.InternalRaftRequest{
@@ -203,37 +197,24 @@ func TestSizeLimit(t *testing.T) {
 					Put:    r,
 				})
 			}
-			r := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, DefaultMaxRequestBytes)}
-			r.Value = r.Value[:len(r.Value)-(entry(r)-DefaultMaxRequestBytes)]
-			if got := entry(r); got != DefaultMaxRequestBytes {
+			r := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, maxBytes)}
+			r.Value = r.Value[:len(r.Value)-(entry(r)-maxBytes)]
+			if got := entry(r); got != maxBytes {
 				t.Fatalf("member %x: the test's largest request has size %d", member, got)
 			}
-			if err := ru.size(auth.From(ctx), proto.Size(r)); err != nil {
+			if err := ru.Size(auth.From(ctx), proto.Size(r)); err != nil {
 				t.Errorf("member %x, sender %+v: at the limit: %v", member, id, err)
 			}
-			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); err != nil {
+			if err := ru.EntrySize(id, &pb.InternalRaftRequest{Put: r}); err != nil {
 				t.Errorf("member %x, sender %+v: entry at the limit: %v", member, id, err)
 			}
 			r.Value = append(r.Value, 0)
-			if err := ru.size(auth.From(ctx), proto.Size(r)); !errors.Is(err, apierr.ErrRequestTooLarge) {
+			if err := ru.Size(auth.From(ctx), proto.Size(r)); !errors.Is(err, apierr.ErrRequestTooLarge) {
 				t.Errorf("member %x, sender %+v: above the limit: %v", member, id, err)
 			}
-			if err := ru.entrySize(id, &pb.InternalRaftRequest{Put: r}); !errors.Is(err, apierr.ErrRequestTooLarge) {
+			if err := ru.EntrySize(id, &pb.InternalRaftRequest{Put: r}); !errors.Is(err, apierr.ErrRequestTooLarge) {
 				t.Errorf("member %x, sender %+v: entry above the limit: %v", member, id, err)
 			}
 		}
 	}
-}
-
-// TestSizeLimitPasses checks that a transaction that only reads is never too large,
-// and one that writes is.
-func TestSizeLimitPasses(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxRequestBytes = 100 })
-	read := &pb.TxnRequest{Success: ops(opGet(strings.Repeat("k", 200)))}
-	if _, err := r.kv.Txn(t.Context(), read); err != nil {
-		t.Errorf("read: %v", err)
-	}
-	write := &pb.TxnRequest{Success: ops(opPut(strings.Repeat("k", 200)))}
-	_, err := r.kv.Txn(t.Context(), write)
-	wantStatus(t, err, codes.InvalidArgument, "etcdserver: request is too large")
 }

@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"

@@ -1,4 +1,4 @@
-package api
+package validate
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -9,21 +9,29 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
-// maxLeaseTTL is the longest time to live that etcd grants, in seconds.
-const maxLeaseTTL = 9_000_000_000
+// MaxLeaseTTL is the longest time to live that etcd grants, in seconds.
+const MaxLeaseTTL = 9_000_000_000
 
-// rules validates requests without reading any state. The order of the checks is part of the API, because a request
-// with several faults gets the error of the first.
-type rules struct {
-	// maxTxnOps bounds a transaction's comparisons and each of its branches. A nested one may use what its parent leaves unused.
-	maxTxnOps int
-	// maxRequestBytes bounds the size that a write would have in etcd's log.
-	maxRequestBytes int
+// Limits are a server's bounds on requests.
+type Limits struct {
+	// MaxTxnOps bounds a transaction's comparisons and each of its branches. A nested one may use what its parent leaves unused.
+	MaxTxnOps int
+	// MaxRequestBytes bounds the size that a write would have in etcd's log.
+	MaxRequestBytes int
+	// MinLeaseTTL is the shortest time to live that is granted, in seconds.
+	MinLeaseTTL int64
+}
+
+// Rules makes the checks that depend on Limits.
+type Rules struct {
+	Limits
+
 	// envelope is the number of bytes that etcd's log entry adds to an anonymous request.
 	envelope int
-	// minLeaseTTL is the shortest time to live that is granted, in seconds.
-	minLeaseTTL int64
 }
+
+// NewRules returns the rules of the member with the given ID.
+func NewRules(member uint64, l Limits) *Rules { return &Rules{Limits: l, envelope: envelopeOf(member)} }
 
 // envelopeOf returns the encoded size of the header that etcd adds to an anonymous request. The size depends on
 // the member, because the top 16 bits of the header's request ID come from the member ID.
@@ -34,7 +42,7 @@ func envelopeOf(member uint64) int {
 func entryID(member uint64) uint64 { return member<<48 | 1<<47 }
 
 // envelopeSize returns the number of bytes that etcd's log entry adds to a request of this user.
-func (ru *rules) envelopeSize(id auth.Identity) int {
+func (ru *Rules) envelopeSize(id auth.Identity) int {
 	if id.User == "" && id.Revision == 0 {
 		return ru.envelope
 	}
@@ -50,26 +58,26 @@ func (ru *rules) envelopeSize(id auth.Identity) int {
 	return tag + protowire.SizeBytes(header)
 }
 
-// size rejects a request if its bytes, plus the header that etcd's log would add, exceed the request size limit.
-func (ru *rules) size(id auth.Identity, bytes int) error {
+// Size rejects a request if its bytes, plus the header that etcd's log would add, exceed the request size limit.
+func (ru *Rules) Size(id auth.Identity, bytes int) error {
 	// Each kind of request has a field number below 16, so its tag is one byte.
-	if ru.envelopeSize(id)+1+protowire.SizeBytes(bytes) > ru.maxRequestBytes {
+	if ru.envelopeSize(id)+1+protowire.SizeBytes(bytes) > ru.MaxRequestBytes {
 		return apierr.ErrRequestTooLarge
 	}
 	return nil
 }
 
-// entrySize applies the request size limit to an InternalRaftRequest that has no header yet.
-func (ru *rules) entrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
-	if ru.envelopeSize(id)+proto.Size(r) > ru.maxRequestBytes {
+// EntrySize applies the request size limit to an InternalRaftRequest that has no header yet.
+func (ru *Rules) EntrySize(id auth.Identity, r *pb.InternalRaftRequest) error {
+	if ru.envelopeSize(id)+proto.Size(r) > ru.MaxRequestBytes {
 		return apierr.ErrRequestTooLarge
 	}
 	return nil
 }
 
-// txn validates a transaction, including nested ones.
-func (ru *rules) txn(r *pb.TxnRequest) error {
-	if err := checkTxn(r, ru.maxTxnOps); err != nil {
+// Txn validates a transaction, including nested ones.
+func (ru *Rules) Txn(r *pb.TxnRequest) error {
+	if err := checkTxn(r, ru.MaxTxnOps); err != nil {
 		return err
 	}
 	if err := checkOverlap(r.GetSuccess()); err != nil {
@@ -78,9 +86,9 @@ func (ru *rules) txn(r *pb.TxnRequest) error {
 	return checkOverlap(r.GetFailure())
 }
 
-// isReadOnly reports whether both branches of a transaction only read. Such a transaction needs no log entry and may
+// IsReadOnly reports whether both branches of a transaction only read. Such a transaction needs no log entry and may
 // have any size. As in etcd, a nested transaction counts as a write.
-func isReadOnly(r *pb.TxnRequest) bool {
+func IsReadOnly(r *pb.TxnRequest) bool {
 	return allRanges(r.GetSuccess()) && allRanges(r.GetFailure())
 }
 
@@ -93,7 +101,8 @@ func allRanges(ops []*pb.RequestOp) bool {
 	return true
 }
 
-func checkRange(r *pb.RangeRequest) error {
+// Range validates a range.
+func Range(r *pb.RangeRequest) error {
 	if len(r.GetKey()) == 0 {
 		return apierr.ErrEmptyKey
 	}
@@ -106,10 +115,10 @@ func checkRange(r *pb.RangeRequest) error {
 	return nil
 }
 
-// checkRangeStream validates a streamed range. That is sent while it is read, so it allows no custom sort order or
+// RangeStream validates a streamed range. That is sent while it is read, so it allows no custom sort order or
 // revision filter.
-func checkRangeStream(r *pb.RangeRequest) error {
-	if err := checkRange(r); err != nil {
+func RangeStream(r *pb.RangeRequest) error {
+	if err := Range(r); err != nil {
 		return err
 	}
 	ascendingKeys := r.GetSortOrder() == pb.RangeRequest_ASCEND && r.GetSortTarget() == pb.RangeRequest_KEY
@@ -123,7 +132,8 @@ func checkRangeStream(r *pb.RangeRequest) error {
 	return nil
 }
 
-func checkPut(r *pb.PutRequest) error {
+// Put validates a put.
+func Put(r *pb.PutRequest) error {
 	switch {
 	case len(r.GetKey()) == 0:
 		return apierr.ErrEmptyKey
@@ -136,7 +146,8 @@ func checkPut(r *pb.PutRequest) error {
 	}
 }
 
-func checkDeleteRange(r *pb.DeleteRangeRequest) error {
+// DeleteRange validates a deletion.
+func DeleteRange(r *pb.DeleteRangeRequest) error {
 	if len(r.GetKey()) == 0 {
 		return apierr.ErrEmptyKey
 	}
@@ -171,11 +182,11 @@ func checkTxn(r *pb.TxnRequest, budget int) error {
 func checkOp(op *pb.RequestOp, budget int) error {
 	switch o := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:
-		return checkRange(o.RequestRange)
+		return Range(o.RequestRange)
 	case *pb.RequestOp_RequestPut:
-		return checkPut(o.RequestPut)
+		return Put(o.RequestPut)
 	case *pb.RequestOp_RequestDeleteRange:
-		return checkDeleteRange(o.RequestDeleteRange)
+		return DeleteRange(o.RequestDeleteRange)
 	case *pb.RequestOp_RequestTxn:
 		return checkTxn(o.RequestTxn, budget)
 	default:

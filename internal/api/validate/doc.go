@@ -1,0 +1,3 @@
+// Package validate checks etcd's requests without reading any state. The order of the checks is part of the API, because
+// a request with several faults gets the error of the first.
+package validate
