@@ -1,12 +1,11 @@
 package shard
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"log/slog"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -29,16 +28,19 @@ func (f *finalizer) addAtomicLocked(ref lease.Ref) {
 		f.term.atomic[key] = l
 	}
 	l.refs = append(l.refs, ref)
-	f.term.remaining[ref]++
+	f.term.inAtomic[ref] = true
 }
 
 // startAtomicLocked starts a worker per queued lease, up to each lane's limit. f.mu must be held.
 func (f *finalizer) startAtomicLocked() {
+	if f.d.others.Load() == nil {
+		return
+	}
 	t := f.term
 	for _, l := range t.atomic {
 		for n := len(l.refs); n > 0 && l.running < maxAtomicEnds; n-- {
 			l.running++
-			f.wg.Go(func() { f.runAtomic(t, l) })
+			f.life.Go(func(context.Context) { f.runAtomic(t, l) })
 		}
 	}
 }
@@ -55,7 +57,7 @@ func (f *finalizer) runAtomic(t *finalizerTerm, l *atomicLane) {
 		if err == nil {
 			continue
 		}
-		if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrStopped) && t.ctx.Err() == nil {
+		if deservesWarning(t.ctx, err) {
 			f.d.log.Warn("a cross-shard lease revocation is delayed; retrying",
 				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("shards", f.d.leases.Registered(ref.ID)), slog.Any("error", err))
 		}
@@ -89,5 +91,5 @@ func (f *finalizer) recordAtomic(t *finalizerTerm, l *atomicLane, ref lease.Ref,
 		l.refs = append(l.refs, ref)
 		return
 	}
-	delete(t.remaining, ref)
+	delete(t.inAtomic, ref)
 }

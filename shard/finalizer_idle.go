@@ -61,7 +61,7 @@ func (f *finalizer) tickIdleLocked() {
 			marks[ref.ID] = true
 		}
 		t.idle.marks[shardID] = marks
-		f.wg.Go(func() {
+		f.life.Go(func(context.Context) {
 			f.dropIdle(t, others, idleRound{term, shardID, refs})
 			f.mu.Lock()
 			defer f.mu.Unlock()
