@@ -11,11 +11,15 @@ import (
 const (
 	// maxEndPerCommand bounds the leases or tombstones in one of the finalizer's commands.
 	maxEndPerCommand = 1000
-	// endRetryPause is the delay before a failed attempt is retried.
-	endRetryPause = 100 * time.Millisecond
+	// endRetryPause is the delay before a failed attempt is first retried. It doubles up to maxEndRetryPause, which bounds
+	// how long a lease stays after its shards have recovered.
+	endRetryPause    = 100 * time.Millisecond
+	maxEndRetryPause = time.Second
 	// tombstoneTicks is the interval between two scans for unused tombstones.
 	tombstoneTicks = 50
 )
+
+func endBackoff() backoff { return backoff{first: endRetryPause, limit: maxEndRetryPause} }
 
 // finalizer deletes the keys that ending leases have on other shards. It runs on the owning shard's leader. An intact
 // lease ends in one cross-shard transaction. If atomic ends were not enabled when the lease began to end, each shard
@@ -55,8 +59,8 @@ func (f *finalizer) newTerm(ctx context.Context) *finalizerTerm {
 		send: func(ctx context.Context, shardID uint64, refs []lease.Ref) error {
 			return (*f.d.others.Load()).Drop(ctx, shardID, refs)
 		},
-		retryPause: endRetryPause,
-		warning:    "lease revocations are delayed; retrying",
+		retry:   endBackoff(),
+		warning: "lease revocations are delayed; retrying",
 		forget: func(refs []lease.Ref) raft.Proposal {
 			return raft.Proposal{Kind: raft.Kind(kindLeaseForget), Payload: appendRefs(refs)}
 		},

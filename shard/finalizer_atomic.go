@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
-	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -14,9 +14,16 @@ const maxAtomicEnds = 256
 
 // atomicLane is a FIFO queue of intact leases with the same registered shards. Each ends in its own transaction.
 type atomicLane struct {
-	refs []lease.Ref
+	queued []atomicEnd
 	// running counts the lane's workers.
 	running int
+}
+
+// atomicEnd is a lease that waits for its transaction. The backoff belongs to the lease and not to its lane, because a
+// failure may affect only that lease's keys.
+type atomicEnd struct {
+	ref   lease.Ref
+	retry backoff
 }
 
 // addAtomicLocked queues an intact lease. f.mu must be held.
@@ -27,7 +34,7 @@ func (f *finalizer) addAtomicLocked(ref lease.Ref) {
 		l = &atomicLane{}
 		f.term.atomic[key] = l
 	}
-	l.refs = append(l.refs, ref)
+	l.queued = append(l.queued, atomicEnd{ref: ref, retry: endBackoff()})
 	f.term.inAtomic[ref] = true
 }
 
@@ -38,7 +45,7 @@ func (f *finalizer) startAtomicLocked() {
 	}
 	t := f.term
 	for _, l := range t.atomic {
-		for n := len(l.refs); n > 0 && l.running < maxAtomicEnds; n-- {
+		for n := len(l.queued); n > 0 && l.running < maxAtomicEnds; n-- {
 			l.running++
 			f.life.Go(func(context.Context) { f.runAtomic(t, l) })
 		}
@@ -48,48 +55,50 @@ func (f *finalizer) startAtomicLocked() {
 // runAtomic ends a lane's leases one at a time, until the lane is empty or the term ends.
 func (f *finalizer) runAtomic(t *finalizerTerm, l *atomicLane) {
 	for {
-		ref, ok := f.nextAtomic(t, l)
+		end, ok := f.nextAtomic(t, l)
 		if !ok {
 			return
 		}
-		err := (*f.d.others.Load()).End(t.ctx, f.d.replica.ShardID(), ref)
-		f.recordAtomic(t, l, ref, err)
-		if err == nil {
-			continue
+		began := time.Now()
+		err := (*f.d.others.Load()).End(t.ctx, f.d.replica.ShardID(), end.ref)
+		if err != nil {
+			if deservesWarning(t.ctx, err) {
+				f.d.log.Warn("a cross-shard lease revocation is delayed; retrying", slog.String("lease", fmt.Sprintf("%x", uint64(end.ref.ID))),
+					slog.Any("shards", f.d.leases.Registered(end.ref.ID)), slog.Any("error", err))
+			}
+			// Pause before the lease returns to its lane. Otherwise each tick would start another worker for it.
+			end.retry.pause(t.ctx, began)
 		}
-		if deservesWarning(t.ctx, err) {
-			f.d.log.Warn("a cross-shard lease revocation is delayed; retrying",
-				slog.String("lease", fmt.Sprintf("%x", uint64(ref.ID))), slog.Any("shards", f.d.leases.Registered(ref.ID)), slog.Any("error", err))
-		}
-		timing.Sleep(t.ctx, endRetryPause)
+		f.recordAtomic(t, l, end, err)
 	}
 }
 
 // nextAtomic dequeues a lane's first lease. If it returns false, the calling worker must exit.
-func (f *finalizer) nextAtomic(t *finalizerTerm, l *atomicLane) (ref lease.Ref, ok bool) {
+func (f *finalizer) nextAtomic(t *finalizerTerm, l *atomicLane) (end atomicEnd, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.term != t {
-		return ref, false
+		return end, false
 	}
-	if len(l.refs) == 0 {
+	if len(l.queued) == 0 {
 		l.running--
-		return ref, false
+		return end, false
 	}
-	ref, l.refs = l.refs[0], l.refs[1:]
-	return ref, true
+	end = l.queued[0]
+	l.queued = withoutFirst(l.queued, 1)
+	return end, true
 }
 
 // recordAtomic records the result of a lease's transaction. After a failure, the lease returns to the back of its lane.
-func (f *finalizer) recordAtomic(t *finalizerTerm, l *atomicLane, ref lease.Ref, err error) {
+func (f *finalizer) recordAtomic(t *finalizerTerm, l *atomicLane, end atomicEnd, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.term != t {
 		return
 	}
 	if err != nil {
-		l.refs = append(l.refs, ref)
+		l.queued = append(l.queued, end)
 		return
 	}
-	delete(t.inAtomic, ref)
+	delete(t.inAtomic, end.ref)
 }

@@ -20,9 +20,9 @@ type outboxConfig[ID comparable, M any] struct {
 	batchLen func(queued []M) int
 	// send has a shard apply a batch. It must be idempotent, and is called only after Data.Connect.
 	send func(ctx context.Context, shardID uint64, batch []M) error
-	// retryPause is the delay after a failed send, and warning is the message that is logged for it.
-	retryPause time.Duration
-	warning    string
+	// retry paces the retries of a failed send, and warning is the message that is logged for each failure.
+	retry   backoff
+	warning string
 	// forget returns the command that deletes up to maxForget records.
 	forget    func(ids []ID) raft.Proposal
 	maxForget int
@@ -124,22 +124,39 @@ func (o *outbox[ID, M]) hurry() {
 
 // drain sends a lane's messages to its shard, until the lane is empty or the term ends.
 func (o *outbox[ID, M]) drain(shardID uint64, l *outboxLane[M]) {
+	retry := o.cfg.retry
 	for o.ctx.Err() == nil {
 		batch := o.next(l)
 		if len(batch) == 0 {
 			return
 		}
+		began := time.Now()
 		// Add no timeout to the router's request timeout. A shorter one could fail every attempt on a high-latency link.
 		err := o.cfg.send(o.ctx, shardID, batch)
 		if err == nil {
+			retry = o.cfg.retry
 			o.sent(l, len(batch))
 			continue
 		}
 		if deservesWarning(o.ctx, err) {
 			o.d.log.Warn(o.cfg.warning, slog.Uint64("at", shardID), slog.Any("error", err))
 		}
-		timing.Sleep(o.ctx, o.cfg.retryPause)
+		retry.pause(o.ctx, began)
 	}
+}
+
+// backoff paces the retries of one call. The interval between the starts of two attempts doubles from first to limit.
+type backoff struct {
+	first, limit time.Duration
+	// interval is the latest interval, or 0 before the first failure.
+	interval time.Duration
+}
+
+// pause waits after a failed attempt that started at began, or until ctx ends. It waits for at least b.first. An attempt
+// that has timed out waits no longer than that, because it has already used up its interval.
+func (b *backoff) pause(ctx context.Context, began time.Time) {
+	b.interval = timing.Backoff(b.interval, b.first, b.limit)
+	timing.Sleep(ctx, max(b.first, b.interval-time.Since(began)))
 }
 
 // deservesWarning reports whether a call to another shard failed for a reason other than a leader change or a shutdown.

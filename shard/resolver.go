@@ -16,7 +16,8 @@ const (
 	maxFinishOps = 4096
 	// maxFinishBytes bounds the encoded operations of one Finish, far below raft.MaxPayload. One transaction always fits.
 	maxFinishBytes = 4 << 20
-	// finishRetryPause is the delay before a failed Finish is retried.
+	// finishRetryPause is the delay before a failed Finish is retried. It does not grow, because reads and writes wait for
+	// the key locks that Finish releases.
 	finishRetryPause = 20 * time.Millisecond
 	// inDoubtTicks is how long a transaction stays prepared before each query to its primary shard.
 	inDoubtTicks = 3
@@ -50,8 +51,8 @@ func (r *resolver) newTerm(ctx context.Context) *resolverTerm {
 		send: func(ctx context.Context, shardID uint64, list []commit.Finish) error {
 			return (*r.d.others.Load()).Finish(ctx, shardID, list)
 		},
-		retryPause: finishRetryPause,
-		warning:    "cannot finish committed transactions; retrying",
+		retry:   backoff{first: finishRetryPause, limit: finishRetryPause},
+		warning: "cannot finish committed transactions; retrying",
 		forget: func(ids []commit.ID) raft.Proposal {
 			return raft.Proposal{Kind: raft.Kind(kindForgetCommitted), Payload: commit.AppendIDs(nil, ids...)}
 		},
