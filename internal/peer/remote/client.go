@@ -68,3 +68,13 @@ func cutShort(err error) bool {
 // openOutcome is for a call that must not be repeated, after an error that does not say that
 // nothing was proposed: one without a name may come from anywhere.
 func openOutcome(err error) error { return fmt.Errorf("%w (%v)", raft.ErrTimeout, err) } //nolint:errorlint // the cause is the leader's
+
+// ask calls a particular node, which need not lead any shard.
+func ask(ctx context.Context, mesh Mesh, node uint64, request []byte) (reader, error) {
+	answer, err := mesh.Call(ctx, node, request)
+	if err != nil {
+		return reader{}, err
+	}
+	result, err := open(answer)
+	return reader{rest: result}, err
+}

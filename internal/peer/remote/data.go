@@ -13,44 +13,6 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// The methods of data shards. Behind each comes the shard's id, then the arguments. The
-// numbers are spoken between versions, so that they never change; those below 16 are
-// the system shard's.
-const (
-	methodForward    byte = 16
-	methodConfirm    byte = 17
-	methodPromise    byte = 18
-	methodRaise      byte = 19
-	methodSweepTo    byte = 20
-	methodRenew      byte = 21
-	methodTimeToLive byte = 22
-	methodAwaitEnded byte = 23
-	methodRegister   byte = 24
-	methodDrop       byte = 25
-	methodApplied    byte = 26
-	// methodFingerprint is answered by every replica, too.
-	methodFingerprint   byte = 27
-	methodFinish        byte = 29
-	methodAbort         byte = 30
-	methodSettled       byte = 31
-	methodRenewAhead    byte = 32
-	methodReleaseLeases byte = 33
-	methodCommitBound   byte = 70
-	methodForwardMany   byte = 71
-	// methodSumFingerprint replaces methodFingerprint from cluster version 14 on.
-	methodSumFingerprint byte = 72
-	// methodRenewBatch is unknown to release 1.0. Its error makes the caller renew singly.
-	methodRenewBatch byte = 73
-	// methodOpen is about a transaction, and answered by the node that coordinates it.
-	methodOpen byte = 42
-	// methodMissed is about a node, and answered by every other.
-	methodMissed byte = 28
-	// methodPromises is about several shards that one node leads.
-	methodPromises byte = 40
-	// methodWaits is about the calls that wait on a node, and answered by every one.
-	methodWaits byte = 41
-)
-
 // Leaders finds the leaders of data shards on other nodes.
 type Leaders struct {
 	// Mesh reaches the nodes.
@@ -95,27 +57,6 @@ func (l *Leaders) fingerprint(ctx context.Context, node uint64, request []byte, 
 	}
 	f = shard.Fingerprint{Rev: r.varint(), Floor: r.varint(), Sum: uint32(r.uvarint())}
 	return f, r.done()
-}
-
-// Missed asks a node whether it misses another: it takes that for a leader and has not heard
-// of it for an election timeout.
-func Missed(ctx context.Context, mesh Mesh, node, missing uint64) (bool, error) {
-	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodMissed}, missing))
-	if err != nil {
-		return false, err
-	}
-	missed := r.bool()
-	return missed, r.done()
-}
-
-// ask makes a call of a node, whoever leads.
-func ask(ctx context.Context, mesh Mesh, node uint64, request []byte) (reader, error) {
-	answer, err := mesh.Call(ctx, node, request)
-	if err != nil {
-		return reader{}, err
-	}
-	result, err := open(answer)
-	return reader{rest: result}, err
 }
 
 // Leader returns the leader of a shard on another node as this node's replica knows

@@ -1,5 +1,6 @@
 // Package remote sends calls that need a leader to the leader's node, over package peer, and
 // those of a gateway without a replica to a holder of the shard. A request is a method byte and arguments. A response is a code byte and a result or error text.
+// methods.go lists all methods.
 //
 // A call is sent once. If it finds no leader or certainly had no effect, it returns
 // raft.ErrNotLeader or raft.ErrNotApplied, as a local call does. If its outcome is unknown,

@@ -185,7 +185,7 @@ func (l *remoteLeader) forwardMany(ctx context.Context, b *forwardBatch) []error
 }
 
 // serveForwardMany is the leader's side of forwardMany. The response lists the index and the error of each failed command.
-func serveForwardMany(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+func serveForwardMany(d *shard.Data, r *reader) action {
 	count := r.count(1)
 	if count > maxForwardCommands {
 		count, r.bad = 0, true

@@ -17,18 +17,6 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// The methods by which a gateway without a replica calls a holder.
-const (
-	// methodHolder wraps a call of a data shard. Its response has the holder's status, the ID of the response's
-	// remaining pieces or 0, and the wrapped call's response or the first piece of it.
-	methodHolder byte = 48
-	// methodWrite and methodQuery are sent only inside methodHolder.
-	methodWrite byte = 49
-	methodQuery byte = 50
-	// methodPiece fetches the next piece of a large response.
-	methodPiece byte = 51
-)
-
 // Holders reaches the replicas on other nodes.
 type Holders struct {
 	Mesh Mesh

@@ -9,11 +9,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer/holder"
 )
 
-// methodMetered is methodHolder for a response that the gateway must have room for. The request also has that
-// room, the client and the urgency, and the response the size. A holder answers budget.ErrShort, and does nothing, if the
-// room is too small.
-const methodMetered byte = 90
-
 // unreservedBytes is the room that a gateway offers without a reservation, so that most calls take one round trip.
 const unreservedBytes = 64 << 10
 

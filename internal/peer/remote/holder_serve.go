@@ -32,6 +32,8 @@ const (
 
 // HolderServer answers the calls of Holders.
 type HolderServer struct {
+	// methods points to the table of methods. A direct reference would be an initialization cycle.
+	methods      *[256]method
 	holding      *router.Holding
 	budgets      *budget.Set
 	pending      holder.Sessions[pendingAnswer]
@@ -40,7 +42,7 @@ type HolderServer struct {
 
 // NewHolderServer returns a server for a node's replicas.
 func NewHolderServer(holding *router.Holding, budgets *budget.Set) *HolderServer {
-	return &HolderServer{holding: holding, budgets: budgets}
+	return &HolderServer{methods: &methods, holding: holding, budgets: budgets}
 }
 
 // pendingAnswer is a response whose pieces have yet to be fetched.
@@ -54,6 +56,11 @@ type pendingAnswer struct {
 func (p pendingAnswer) Close() {
 	p.s.pendingBytes.Add(-int64(len(p.body)))
 	p.meter.Release()
+}
+
+// holderMethod returns the row of a method that Server.Holder serves.
+func holderMethod(number byte) method {
+	return method{node: func(s *Server, ctx context.Context, r *reader) ([]byte, error) { return s.Holder.serve(ctx, number, r) }}
 }
 
 // serve answers methodHolder, methodMetered and methodPiece. Its error says that the wrapped call was not carried out.
@@ -125,12 +132,9 @@ func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte
 		}
 		return body, status, err
 	}
-	call, ok := leaderCalls[method]
-	if method == methodWrite {
-		call, ok = writeCall, true
-	}
-	if !ok {
-		return nil, s.holding.Status(shardID), fmt.Errorf("%w: method %d", errMalformed, method)
+	call := s.methods[method].wrapped
+	if call == nil {
+		return nil, s.holding.Status(shardID), unknownMethod(method)
 	}
 	status, err = s.holding.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error {
 		run := call(l, r)
@@ -143,7 +147,7 @@ func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte
 	return body, status, err
 }
 
-func writeCall(l leader.Leader, r *reader) func(context.Context, []byte) ([]byte, error) {
+func serveWrite(l leader.Leader, r *reader) action {
 	sent, err := shard.CutSent(r.rest)
 	r.rest = nil
 	return func(ctx context.Context, dst []byte) ([]byte, error) {

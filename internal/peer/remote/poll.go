@@ -7,9 +7,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// methodPoll carries the polls of a starting node.
-const methodPoll byte = 130
-
 // The shortest encodings of a poll, and of a standing with its shard ID, in bytes.
 const (
 	minPollBytes     = 3
@@ -36,7 +33,7 @@ func Poll(ctx context.Context, mesh Mesh, node uint64, polls []raft.Poll) (map[u
 	return standings, r.done()
 }
 
-func (s *Server) poll(_ context.Context, _ byte, r *reader) ([]byte, error) {
+func (s *Server) poll(_ context.Context, r *reader) ([]byte, error) {
 	polls := list(r, r.count(minPollBytes), func() raft.Poll {
 		return raft.Poll{ShardID: r.uvarint(), Nominate: r.uvarint(), Membership: r.uvarint()}
 	})

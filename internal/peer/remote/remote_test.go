@@ -100,13 +100,13 @@ func TestCountsAreNotBelieved(t *testing.T) {
 			}
 		},
 		"clients": func() {
-			if _, err := (&Server{}).waits(t.Context(), methodWaits, &reader{rest: lie}); err == nil {
+			if _, err := (&Server{}).waits(t.Context(), &reader{rest: lie}); err == nil {
 				t.Error("clients were read")
 			}
 		},
 		"leases": func() {
 			r := reader{rest: lie}
-			_ = leaderCalls[methodDrop](new(shard.Data), &r)
+			_ = serveDrop(new(shard.Data), &r)
 			if r.done() == nil {
 				t.Error("leases were read")
 			}
@@ -138,13 +138,13 @@ func FuzzHandle(f *testing.F) {
 		_ = cutLife(&r)
 		r = reader{rest: request}
 		_ = cutWaits(&r)
-		for _, call := range dataCalls {
-			r := reader{rest: request}
-			_ = call(new(shard.Data), &r)
-		}
-		for _, call := range leaderCalls {
-			r := reader{rest: request}
-			_ = call(new(shard.Data), &r)
+		for _, m := range &methods {
+			if m.data != nil {
+				_ = m.data(new(shard.Data), &reader{rest: request})
+			}
+			if m.wrapped != nil {
+				_ = m.wrapped(new(shard.Data), &reader{rest: request})
+			}
 		}
 		r = reader{rest: request}
 		_ = cutStatus(&r)

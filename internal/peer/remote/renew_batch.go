@@ -20,7 +20,7 @@ func (l *remoteLeader) RenewBatch(ctx context.Context, epoch contract.AuthEpoch,
 	return ttls, nil
 }
 
-func serveRenewBatch(d *shard.Data, r *reader) func(context.Context, []byte) ([]byte, error) {
+func serveRenewBatch(d *shard.Data, r *reader) action {
 	ids, epoch := list(r, r.count(1), r.varint), r.epoch()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
 		ttls, err := d.RenewBatch(ctx, epoch, ids)

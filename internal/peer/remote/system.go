@@ -10,25 +10,6 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// The methods of the system shard; those of data shards begin at 16. The numbers are
-// spoken between versions, so that they never change.
-const (
-	methodSystemPropose byte = 1
-	methodSystemConfirm byte = 2
-	methodAsk           byte = 3
-	methodProve         byte = 4
-
-	// methodWitness is answered by every replica.
-	methodWitness byte = 5
-	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
-	// the response includes the shards' activity.
-	methodAskConfined byte = 6
-	// methodAskShared is methodAsk for the leaders of several shards.
-	methodAskShared byte = 7
-
-	firstDataMethod byte = 16
-)
-
 // What the result of a command of the system shard is.
 const (
 	resultNone  uint64 = 0
@@ -207,51 +188,58 @@ func (r *reader) since() raft.Since {
 // maxAsked bounds the revisions that one leader may request at once.
 const maxAsked = 1 << 20
 
-// system answers a call for the system shard.
-func (s *Server) system(ctx context.Context, method byte, r *reader) ([]byte, error) {
-	if s.System == nil {
-		return nil, raft.ErrNotLeader
-	}
-	dst := []byte{codeOK}
-	switch method {
-	case methodSystemPropose:
-		if len(r.rest) == 0 {
-			return nil, errMalformed
-		}
-		result, index, err := s.System.Propose(ctx, raft.Kind(r.rest[0]), r.rest[1:])
-		if err != nil {
-			return nil, err
-		}
-		return appendResult(binary.AppendUvarint(dst, index), result)
-	case methodSystemConfirm:
-		if err := r.done(); err != nil {
-			return nil, err
-		}
-		return indexed(s.System.Confirm)(ctx, dst)
-	case methodAsk, methodAskConfined, methodAskShared:
-		return s.askOracle(ctx, method, r)
-	case methodWitness:
-		if s.SystemLog == nil {
+// systemMethod returns the row of a method of the system shard.
+func systemMethod(serve nodeCall) method {
+	return method{node: func(s *Server, ctx context.Context, r *reader) ([]byte, error) {
+		if s.System == nil {
 			return nil, raft.ErrNotLeader
 		}
-		voted := s.SystemLog.Voted()
-		return binary.AppendUvarint(binary.AppendUvarint(dst, voted.ReplicaID), voted.Term), nil
-	case methodProve:
-		claims := list(r, r.count(4), func() raft.Claim { return raft.Claim{Leading: r.leading(), Since: r.since()} })
-		if err := r.done(); err != nil {
-			return nil, err
-		}
-		since, proved, err := s.System.Prove(ctx, claims)
-		if err != nil {
-			return nil, err
-		}
-		dst = binary.AppendUvarint(appendSince(dst, since), uint64(len(proved)))
-		for _, ok := range proved {
-			dst = appendBool(dst, ok)
-		}
-		return dst, nil
+		return serve(s, ctx, r)
+	}}
+}
+
+func (s *Server) systemPropose(ctx context.Context, r *reader) ([]byte, error) {
+	if len(r.rest) == 0 {
+		return nil, errMalformed
 	}
-	return nil, fmt.Errorf("%w: method %d", errMalformed, method)
+	result, index, err := s.System.Propose(ctx, raft.Kind(r.rest[0]), r.rest[1:])
+	if err != nil {
+		return nil, err
+	}
+	return appendResult(binary.AppendUvarint([]byte{codeOK}, index), result)
+}
+
+func (s *Server) systemConfirm(ctx context.Context, _ *reader) ([]byte, error) {
+	return indexed(s.System.Confirm)(ctx, []byte{codeOK})
+}
+
+func (s *Server) witness(context.Context, *reader) ([]byte, error) {
+	if s.SystemLog == nil {
+		return nil, raft.ErrNotLeader
+	}
+	voted := s.SystemLog.Voted()
+	return binary.AppendUvarint(binary.AppendUvarint([]byte{codeOK}, voted.ReplicaID), voted.Term), nil
+}
+
+func (s *Server) prove(ctx context.Context, r *reader) ([]byte, error) {
+	claims := list(r, r.count(4), func() raft.Claim { return raft.Claim{Leading: r.leading(), Since: r.since()} })
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	since, proved, err := s.System.Prove(ctx, claims)
+	if err != nil {
+		return nil, err
+	}
+	dst := binary.AppendUvarint(appendSince([]byte{codeOK}, since), uint64(len(proved)))
+	for _, ok := range proved {
+		dst = appendBool(dst, ok)
+	}
+	return dst, nil
+}
+
+// oracleMethod returns the row of methodAsk or one of its variants.
+func oracleMethod(variant byte) method {
+	return systemMethod(func(s *Server, ctx context.Context, r *reader) ([]byte, error) { return s.askOracle(ctx, variant, r) })
 }
 
 // askOracle serves methodAsk and its variants.

@@ -24,7 +24,7 @@ func Waits(ctx context.Context, mesh Mesh, node uint64, clients []string) ([]dea
 }
 
 // waits answers what clients wait for here.
-func (s *Server) waits(_ context.Context, _ byte, r *reader) ([]byte, error) {
+func (s *Server) waits(_ context.Context, r *reader) ([]byte, error) {
 	clients := list(r, r.count(1), func() string { return string(r.bytes()) })
 	if err := r.done(); err != nil {
 		return nil, err

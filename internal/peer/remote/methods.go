@@ -1,0 +1,188 @@
+package remote
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/shard"
+)
+
+// This file has the number of every method, which is a request's first byte, and the table that serves them.
+// Different releases communicate, so a number never changes and is never reused.
+
+// Methods of the system shard.
+const (
+	methodSystemPropose byte = 1
+	methodSystemConfirm byte = 2
+	methodAsk           byte = 3
+	methodProve         byte = 4
+	// methodWitness is served by every replica.
+	methodWitness byte = 5
+	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
+	// the response includes the shards' activity.
+	methodAskConfined byte = 6
+	// methodAskShared is methodAsk for the leaders of several shards.
+	methodAskShared byte = 7
+)
+
+// Methods of one data shard, whose ID precedes the arguments.
+const (
+	methodForward       byte = 16
+	methodConfirm       byte = 17
+	methodPromise       byte = 18
+	methodRaise         byte = 19
+	methodSweepTo       byte = 20
+	methodRenew         byte = 21
+	methodTimeToLive    byte = 22
+	methodAwaitEnded    byte = 23
+	methodRegister      byte = 24
+	methodDrop          byte = 25
+	methodApplied       byte = 26
+	methodFingerprint   byte = 27
+	methodFinish        byte = 29
+	methodAbort         byte = 30
+	methodSettled       byte = 31
+	methodRenewAhead    byte = 32
+	methodReleaseLeases byte = 33
+	methodCommitBound   byte = 70
+	methodForwardMany   byte = 71
+	// methodSumFingerprint replaces methodFingerprint from cluster version 14 on.
+	methodSumFingerprint byte = 72
+	// methodRenewBatch is unknown to release 1.0. Its error makes the caller renew singly.
+	methodRenewBatch byte = 73
+)
+
+// Methods of a holder, called by a gateway without a replica.
+const (
+	// methodHolder wraps a call of a data shard. Its response has the holder's status, the ID of the response's
+	// remaining pieces or 0, and the wrapped call's response or the first piece of it.
+	methodHolder byte = 48
+	// methodWrite and methodQuery are sent only inside methodHolder or methodMetered.
+	methodWrite byte = 49
+	methodQuery byte = 50
+	// methodPiece fetches the next piece of a large response.
+	methodPiece byte = 51
+	// methodMetered is methodHolder for a response that the gateway must have room for. The request also has that room, the
+	// client and the urgency, and the response the size. If the room is too small, a holder does nothing and returns budget.ErrShort.
+	methodMetered byte = 90
+)
+
+// Methods of a node as a whole.
+const (
+	// methodMissed asks whether the node has lost contact with a leader on another node.
+	methodMissed byte = 28
+	// methodPromises closes a revision on several shards that the node leads.
+	methodPromises byte = 40
+	// methodWaits lists the lock calls that wait on the node.
+	methodWaits byte = 41
+	// methodOpen asks whether the node still coordinates a transaction.
+	methodOpen byte = 42
+	// methodReport carries a node's report on the shards that it leads. It and the next two need cluster version 10.
+	methodReport byte = 43
+	// methodPlacement carries a request to the node's placement driver.
+	methodPlacement byte = 46
+	// methodLockMetrics carries lock holds to a node that sees their ends.
+	methodLockMetrics byte = 47
+	// methodDisk and methodTakeOver route around a slow disk. Older nodes reject them as unknown.
+	methodDisk     byte = 60
+	methodTakeOver byte = 61
+	// methodFitness is called only under a leader preference, which needs cluster version 15.
+	methodFitness byte = 79
+	// methodQuotas carries a message of package tenant. It is sent only in a cluster that has quotas.
+	methodQuotas byte = 80
+	// methodVersion asks the node for the version of its binary, and optionally to announce it.
+	methodVersion byte = 107
+	// methodProbe asks the node to probe its replicas.
+	methodProbe byte = 108
+	// methodChecked asks whether the node has finished its check for a rollback.
+	methodChecked byte = 115
+	// methodAttest asks the node to prove which cluster token it wants.
+	methodAttest byte = 120
+	// methodUsage carries a message of package usage.
+	methodUsage byte = 121
+	// methodPoll carries the polls of a starting node.
+	methodPoll byte = 130
+)
+
+// methods has a row for every method, at its number. Two rows with the same number do not compile.
+var methods = [256]method{
+	methodSystemPropose: systemMethod((*Server).systemPropose),
+	methodSystemConfirm: systemMethod((*Server).systemConfirm),
+	methodAsk:           oracleMethod(methodAsk),
+	methodProve:         systemMethod((*Server).prove),
+	methodWitness:       systemMethod((*Server).witness),
+	methodAskConfined:   oracleMethod(methodAskConfined),
+	methodAskShared:     oracleMethod(methodAskShared),
+
+	methodForward:        {data: serveForward},
+	methodConfirm:        leaderMethod(serveConfirm),
+	methodPromise:        leaderMethod(servePromise),
+	methodRaise:          leaderMethod(serveRaise),
+	methodSweepTo:        leaderMethod(serveSweepTo),
+	methodRenew:          leaderMethod(serveRenew),
+	methodTimeToLive:     leaderMethod(serveTimeToLive),
+	methodAwaitEnded:     leaderMethod(serveAwaitEnded),
+	methodRegister:       leaderMethod(serveRegister),
+	methodDrop:           leaderMethod(serveDrop),
+	methodApplied:        {node: (*Server).applied},
+	methodFingerprint:    {data: serveFingerprint, anyReplica: true},
+	methodFinish:         leaderMethod(serveFinish),
+	methodAbort:          leaderMethod(serveAbort),
+	methodSettled:        leaderMethod(serveSettled),
+	methodRenewAhead:     leaderMethod(serveRenewAhead),
+	methodReleaseLeases:  leaderMethod(serveReleaseLeases),
+	methodCommitBound:    {data: serveCommitBound},
+	methodForwardMany:    {data: serveForwardMany},
+	methodSumFingerprint: {data: serveSumFingerprint, anyReplica: true},
+	methodRenewBatch:     {data: serveRenewBatch},
+
+	methodHolder:  holderMethod(methodHolder),
+	methodWrite:   {wrapped: serveWrite},
+	methodQuery:   {}, // HolderServer.carryOut serves it from the local replica
+	methodPiece:   holderMethod(methodPiece),
+	methodMetered: holderMethod(methodMetered),
+
+	methodMissed:      {node: (*Server).missed},
+	methodPromises:    {node: (*Server).promises},
+	methodWaits:       {node: (*Server).waits},
+	methodOpen:        {node: (*Server).open},
+	methodReport:      {node: (*Server).report},
+	methodPlacement:   {node: (*Server).placement},
+	methodLockMetrics: {node: (*Server).lockMetrics},
+	methodDisk:        {node: (*Server).disk},
+	methodTakeOver:    {node: (*Server).takeOver},
+	methodFitness:     {node: (*Server).fitness},
+	methodQuotas:      {node: (*Server).quotas},
+	methodVersion:     {node: (*Server).version},
+	methodProbe:       {node: (*Server).probe},
+	methodChecked:     {node: (*Server).rollbackChecked},
+	methodAttest:      {node: (*Server).attest},
+	methodUsage:       {node: (*Server).usage},
+	methodPoll:        {node: (*Server).poll},
+}
+
+// method says how a node serves one kind of request. If neither node nor data is set, Server.Handle rejects the request as unknown.
+type method struct {
+	// node serves the request with the Server's fields.
+	node nodeCall
+	// data serves the request on this node's replica of a data shard. It waits for a new leader to serve, unless anyReplica is set.
+	data       dataCall
+	anyReplica bool
+	// wrapped, if not nil, serves the request inside methodHolder or methodMetered. The holder passes it on to the shard's leader.
+	wrapped leaderCall
+}
+
+type (
+	// nodeCall decodes a request's arguments and returns the whole response.
+	nodeCall func(s *Server, ctx context.Context, r *reader) ([]byte, error)
+	// dataCall and leaderCall only decode a request's arguments. The caller checks r before it runs the action.
+	dataCall   func(d *shard.Data, r *reader) action
+	leaderCall func(l leader.Leader, r *reader) action
+	// action executes a decoded request, and appends its result to dst.
+	action func(ctx context.Context, dst []byte) ([]byte, error)
+)
+
+// leaderMethod returns the row of a method that a data shard's leader serves, either directly or through a holder.
+func leaderMethod(call leaderCall) method {
+	return method{data: func(d *shard.Data, r *reader) action { return call(d, r) }, wrapped: call}
+}

@@ -1,0 +1,146 @@
+package remote
+
+import (
+	"context"
+	"encoding/binary"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/raft"
+)
+
+// This file has both sides of the small methods that concern a node as a whole.
+
+// Missed asks a node whether it considers another node a leader, but has not heard from it for an election timeout.
+func Missed(ctx context.Context, mesh Mesh, node, missing uint64) (bool, error) {
+	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodMissed}, missing))
+	if err != nil {
+		return false, err
+	}
+	missed := r.bool()
+	return missed, r.done()
+}
+
+func (s *Server) missed(_ context.Context, r *reader) ([]byte, error) {
+	node := r.uvarint()
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.Missed == nil {
+		return nil, raft.ErrStopped
+	}
+	return appendBool([]byte{codeOK}, s.Missed(node)), nil
+}
+
+// Disk calls Server.Disk on another node.
+func Disk(ctx context.Context, mesh Mesh, node uint64, compare bool) (latency time.Duration, slow bool, err error) {
+	r, err := ask(ctx, mesh, node, appendBool([]byte{methodDisk}, compare))
+	if err != nil {
+		return 0, false, err
+	}
+	latency, slow = time.Duration(r.varint()), r.bool()
+	return latency, slow, r.done()
+}
+
+func (s *Server) disk(_ context.Context, r *reader) ([]byte, error) {
+	compare := r.bool()
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.Disk == nil {
+		return nil, raft.ErrStopped
+	}
+	latency, slow := s.Disk(compare)
+	return appendBool(binary.AppendVarint([]byte{codeOK}, int64(latency)), slow), nil
+}
+
+// TakeOver calls Server.TakeOver on another node.
+func TakeOver(ctx context.Context, mesh Mesh, node, shardID uint64, from raft.Leader) error {
+	request := binary.AppendUvarint([]byte{methodTakeOver}, shardID)
+	_, err := ask(ctx, mesh, node, binary.AppendUvarint(binary.AppendUvarint(request, from.ReplicaID), from.Term))
+	return err
+}
+
+func (s *Server) takeOver(_ context.Context, r *reader) ([]byte, error) {
+	shardID, from := r.uvarint(), raft.Leader{ReplicaID: r.uvarint(), Term: r.uvarint()}
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.TakeOver == nil {
+		return nil, raft.ErrStopped
+	}
+	s.TakeOver(shardID, from)
+	return []byte{codeOK}, nil
+}
+
+// Fitness calls Server.Fitness on another node.
+func Fitness(ctx context.Context, mesh Mesh, node uint64) (epoch int64, err error) {
+	r, err := ask(ctx, mesh, node, []byte{methodFitness})
+	if err != nil {
+		return 0, err
+	}
+	epoch = r.varint()
+	return epoch, r.done()
+}
+
+func (s *Server) fitness(_ context.Context, r *reader) ([]byte, error) {
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.Fitness == nil {
+		return nil, raft.ErrStopped
+	}
+	return binary.AppendVarint([]byte{codeOK}, s.Fitness()), nil
+}
+
+// Version calls Server.Version on another node. A release without the method yields errors.ErrUnsupported.
+func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (supported uint32, hold bool, err error) {
+	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodVersion}, uint64(announce)))
+	if err != nil {
+		return 0, false, unsupported(err, methodVersion)
+	}
+	supported, hold = uint32(r.uvarint()), r.bool()
+	return supported, hold, r.done()
+}
+
+func (s *Server) version(ctx context.Context, r *reader) ([]byte, error) {
+	announce := uint32(r.uvarint())
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.Version == nil {
+		return nil, raft.ErrStopped
+	}
+	supported, hold, err := s.Version(ctx, announce)
+	return appendBool(binary.AppendUvarint([]byte{codeOK}, uint64(supported)), hold), err
+}
+
+// RollbackChecked calls Server.RollbackChecked on another node. A failed call counts as false.
+func RollbackChecked(ctx context.Context, mesh Mesh, node uint64) bool {
+	r, err := ask(ctx, mesh, node, []byte{methodChecked})
+	return err == nil && r.bool() && r.done() == nil
+}
+
+func (s *Server) rollbackChecked(context.Context, *reader) ([]byte, error) {
+	return appendBool([]byte{codeOK}, s.RollbackChecked != nil && s.RollbackChecked()), nil
+}
+
+// Attest calls Server.Attest on another node.
+func Attest(ctx context.Context, mesh Mesh, node uint64, nonce []byte) ([]byte, error) {
+	r, err := ask(ctx, mesh, node, appendBytes([]byte{methodAttest}, nonce))
+	if err != nil {
+		return nil, err
+	}
+	attestation := r.bytes()
+	return attestation, r.done()
+}
+
+func (s *Server) attest(_ context.Context, r *reader) ([]byte, error) {
+	nonce := r.bytes()
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.Attest == nil {
+		return nil, raft.ErrStopped
+	}
+	return appendBytes([]byte{codeOK}, s.Attest(nonce)), nil
+}
