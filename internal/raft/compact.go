@@ -131,7 +131,7 @@ func (r *Replica) warnOfDroppedLog(retained uint64) {
 // slowestFollower returns the lowest index that a responsive follower has acknowledged, or the
 // highest possible index if this replica has no such follower.
 func (r *Replica) slowestFollower() uint64 {
-	return r.host.inbox.followers.slowest(r.shardID, r.Serving())
+	return r.host.transport.SlowestMatch(r.shardID, r.Serving())
 }
 
 // proposeNoop advances the log, because dragonboat compacts only once per applied index. The no-op is a duplicate begin
@@ -155,7 +155,7 @@ func (r *Replica) compactTo(ctx context.Context, index uint64) error {
 }
 
 // CutLog compacts away the first entry of the log, if it is still there. That makes Raft send a snapshot to a joining
-// replica, which must start from one (inbox.bypassesSnapshot).
+// replica, which must start from one (Host.bypassesSnapshot).
 func (r *Replica) CutLog(ctx context.Context) error {
 	log, err := r.nh.GetLogReader(r.shardID)
 	if err != nil {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
 
 // confirmPause is the delay before a failed ReadIndex is retried. Dragonboat rejects them until the first entry of a
@@ -87,7 +89,7 @@ func (r *Replica) confirm(term uint64) error {
 		case readCompleted:
 		}
 		r.Stall("read index")
-		if leader, now, valid, err := r.nh.GetLeaderID(r.shardID); err != nil || !valid || replicaOf(leader) != r.replicaID || now != term {
+		if leader, now, valid, err := r.nh.GetLeaderID(r.shardID); err != nil || !valid || raftid.Replica(leader) != r.replicaID || now != term {
 			return ErrNotLeader
 		}
 		return nil

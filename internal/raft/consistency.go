@@ -6,6 +6,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft/transport"
 )
 
 // ErrDisagree is returned if a replica's log and state do not match, because one of them is lost or an older copy. The
@@ -77,7 +79,7 @@ func (h *Host) checkReplica(r *Replica) (loaded bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	h.durable.opened(r.shardID, end)
+	h.durable.Opened(r.shardID, transport.LogEnd{Term: end.term, Index: end.last})
 	r.snapshotIndex.Store(end.snapshot.Index)
 	// Remove the entries that the snapshot covers. After a restart, dragonboat neither reads nor removes them.
 	if err := h.logs.RemoveEntriesTo(r.shardID, r.replicaID, end.snapshot.Index); err != nil {

@@ -3,10 +3,8 @@ package raft
 import (
 	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 
-	"github.com/lni/dragonboat/v4/raftpb"
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
 
 // Demote performs the next of two steps that demote another voter, which must run with ReplicaConfig.Demotable. The
@@ -19,54 +17,16 @@ func (r *Replica) Demote(ctx context.Context, replicaID, version uint64) error {
 	}
 	return r.changeMembership(ctx, func(ctx context.Context) error {
 		id := raftIDIn(m, replicaID)
-		if _, marked := m.Removed[id+generation]; !marked {
-			return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id+generation, version)
+		if _, marked := m.Removed[id+raftid.Generation]; !marked {
+			return r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id+raftid.Generation, version)
 		}
-		limits, to := &r.host.commitLimits, member{r.shardID, replicaID}
-		limits.set(to, commitLimit{id, r.Committed()})
+		r.host.transport.LimitCommit(r.shardID, id, r.Committed())
 		err := r.nh.SyncRequestDeleteReplica(ctx, r.shardID, id, version)
 		if err != nil {
-			limits.set(to, commitLimit{}) // the replica may still be a voter
+			r.host.transport.LiftCommitLimit(r.shardID, id) // the replica may still be a voter
 		}
 		return err
 	})
-}
-
-// commitLimits caps the commit index sent to a demoted voter, to hide that its removal has committed. Otherwise dragonboat
-// would stop the replica. If the leader then failed, voters that still use the old membership could lack a quorum.
-type commitLimits struct {
-	used atomic.Bool
-
-	mu sync.Mutex
-	// by has the highest commit index that each demoted replica may be sent, by shard and replica ID; protected by mu.
-	by map[member]commitLimit
-}
-
-type commitLimit struct{ raftID, index uint64 }
-
-func (c *commitLimits) set(m member, limit commitLimit) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.by == nil {
-		c.by = make(map[member]commitLimit)
-	}
-	c.by[m] = limit
-	c.used.Store(true)
-}
-
-// apply lowers the commit indexes of outgoing messages.
-func (c *commitLimits) apply(messages []raftpb.Message) {
-	if !c.used.Load() {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i := range messages {
-		m := &messages[i]
-		if limit := c.by[member{m.ShardID, replicaOf(m.To)}]; limit.raftID == m.To {
-			m.Commit = min(m.Commit, limit.index)
-		}
-	}
 }
 
 // restartAs restarts dragonboat's replica under a later Raft ID. It keeps the current ID if a received snapshot has yet

@@ -6,24 +6,19 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
-
-// generation is one increment of a Raft ID's upper 32 bits; the lower 32 are the replica ID. Dragonboat cannot demote
-// a voter, so a demoted replica returns under a later Raft ID (docs/design/voters.md). No other package sees Raft IDs.
-const generation = 1 << 32
-
-// replicaOf returns the replica ID in a Raft ID.
-func replicaOf(raftID uint64) uint64 { return raftID % generation }
 
 // byReplica converts the keys of a map from Raft IDs to replica IDs. It may return its argument.
 func byReplica[V any](byRaftID map[uint64]V) map[uint64]V {
 	for id := range byRaftID {
-		if id < generation {
+		if id < raftid.Generation {
 			continue
 		}
 		converted := make(map[uint64]V, len(byRaftID))
 		for raftID, v := range byRaftID {
-			converted[replicaOf(raftID)] = v
+			converted[raftid.Replica(raftID)] = v
 		}
 		return converted
 	}
@@ -33,7 +28,7 @@ func byReplica[V any](byRaftID map[uint64]V) map[uint64]V {
 // latestIn returns a replica's highest Raft ID in a map, or 0.
 func latestIn[V any](byRaftID map[uint64]V, replicaID uint64) (raftID uint64) {
 	for id := range byRaftID {
-		if replicaOf(id) == replicaID {
+		if raftid.Replica(id) == replicaID {
 			raftID = max(raftID, id)
 		}
 	}
@@ -50,8 +45,8 @@ func raftIDIn(m *dragonboat.Membership, replicaID uint64) uint64 {
 		return id
 	}
 	id := max(replicaID, latestIn(m.Removed, replicaID))
-	if id/generation%2 == 1 {
-		id += generation
+	if id/raftid.Generation%2 == 1 {
+		id += raftid.Generation
 	}
 	return id
 }
@@ -88,29 +83,29 @@ func (l sharedLog) SaveSnapshots(updates []raftpb.Update) error {
 
 // GetSnapshot returns the replica's snapshot.
 func (l sharedLog) GetSnapshot(shardID, raftID uint64) (raftpb.Snapshot, error) {
-	return l.ILogDB.GetSnapshot(shardID, replicaOf(raftID))
+	return l.ILogDB.GetSnapshot(shardID, raftid.Replica(raftID))
 }
 
 // ReadRaftState returns the replica's term, vote and range of entries.
 func (l sharedLog) ReadRaftState(shardID, raftID, snapshotIndex uint64) (raftio.RaftState, error) {
-	return l.ILogDB.ReadRaftState(shardID, replicaOf(raftID), snapshotIndex)
+	return l.ILogDB.ReadRaftState(shardID, raftid.Replica(raftID), snapshotIndex)
 }
 
 // IterateEntries reads the replica's entries.
 func (l sharedLog) IterateEntries(to []raftpb.Entry, size, shardID, raftID, low, high, maxSize uint64) ([]raftpb.Entry, uint64, error) {
-	return l.ILogDB.IterateEntries(to, size, shardID, replicaOf(raftID), low, high, maxSize)
+	return l.ILogDB.IterateEntries(to, size, shardID, raftid.Replica(raftID), low, high, maxSize)
 }
 
 // RemoveEntriesTo compacts the replica's log.
 func (l sharedLog) RemoveEntriesTo(shardID, raftID, index uint64) error {
-	return l.ILogDB.RemoveEntriesTo(shardID, replicaOf(raftID), index)
+	return l.ILogDB.RemoveEntriesTo(shardID, raftid.Replica(raftID), index)
 }
 
 func withReplicaIDs(updates []raftpb.Update) []raftpb.Update {
 	for i := range updates {
-		if id := updates[i].ReplicaID; id >= generation {
+		if id := updates[i].ReplicaID; id >= raftid.Generation {
 			updates = slices.Clone(updates) // copy first: dragonboat still uses the original slice
-			updates[i].ReplicaID = replicaOf(id)
+			updates[i].ReplicaID = raftid.Replica(id)
 		}
 	}
 	return updates
@@ -121,7 +116,7 @@ func (r *Replica) storedRaftIDs() ([]uint64, error) {
 	list, err := r.host.logs.ListNodeInfo()
 	ids := []uint64{r.replicaID}
 	for _, n := range list {
-		if n.ShardID == r.shardID && n.ReplicaID >= generation && replicaOf(n.ReplicaID) == r.replicaID {
+		if n.ShardID == r.shardID && n.ReplicaID >= raftid.Generation && raftid.Replica(n.ReplicaID) == r.replicaID {
 			ids = append(ids, n.ReplicaID)
 		}
 	}

@@ -25,6 +25,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
+	"github.com/latchkey-db/latchkey/internal/raft/transport"
 )
 
 // HostConfig configures a Host.
@@ -98,15 +100,15 @@ type HostConfig struct {
 
 // Host runs the replicas of one process that share a Raft log.
 type Host struct {
-	cfg     HostConfig
-	nh      *dragonboat.NodeHost
-	logs    *logStore
-	events  *eventQueue
-	inbox   *inbox
-	durable *durableLogs
-	pacing  pacing
-	// commitLimits caps the commit index sent to the replicas that this host has demoted.
-	commitLimits commitLimits
+	cfg       HostConfig
+	nh        *dragonboat.NodeHost
+	logs      *logStore
+	events    *eventQueue
+	transport *transport.Transport
+	durable   *transport.DurableLogs
+	standbys  standbys
+	// joining maps shard IDs to the replicas that have joined an existing shard and may have no state yet.
+	joining sync.Map
 	// origin is the random part of this host's CommandIDs, and sequence is their counter.
 	origin   uint64
 	sequence atomic.Uint64
@@ -127,6 +129,9 @@ type Host struct {
 	// early holds the leader changes that dragonboat reported for replicas that are still starting; protected by mu.
 	early map[member]Leader
 }
+
+// member identifies a replica of a shard.
+type member struct{ shardID, replicaID uint64 }
 
 // errNoHost is returned for the case that dragonboat fails to start without
 // saying why.
@@ -158,7 +163,8 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 	if err := prepareLog(cfg); err != nil {
 		return nil, fmt.Errorf("open %s log: %w", cfg.Name, err)
 	}
-	h.durable = newDurableLogs(h.stop)
+	h.durable = transport.NewDurableLogs(h.stop)
+	h.transport = h.newTransport()
 	logs := &logFactory{cfg: cfg, durable: h.durable}
 	nh, err := dragonboat.NewNodeHost(h.nodeHostConfig(logs))
 	if err == nil && nh == nil {
@@ -206,13 +212,6 @@ func prepareLog(cfg HostConfig) error {
 const applyWorkers = 8
 
 func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
-	h.inbox = &inbox{TransportFactory: noPeers{}, followers: followers{gap: h.electionTimeout() / 2}, receive: h.receive}
-	if h.cfg.Wire != nil {
-		h.inbox.TransportFactory = wired{
-			wire: h.cfg.Wire, log: h.cfg.Log, durable: h.durable, pacing: &h.pacing, followers: &h.inbox.followers, probes: &h.inbox.probes,
-			commitLimits: &h.commitLimits, room: newRoomFilter(h.cfg.AdmitEntries, h.durable),
-		}
-	}
 	return config.NodeHostConfig{
 		DeploymentID:        h.cfg.DeploymentID,
 		NodeHostID:          h.cfg.NodeHostID,
@@ -233,8 +232,8 @@ func (h *Host) nodeHostConfig(logs config.LogDBFactory) config.NodeHostConfig {
 			LogDB:               logConfig(h.cfg.LogShards),
 			LogDBFactory:        logs,
 			FS:                  h.cfg.RaftFS,
-			TransportFactory:    h.inbox,
-			NodeRegistryFactory: registryFactory{resolve: h.cfg.Resolve, streams: h.cfg.LogShards},
+			TransportFactory:    h.transport,
+			NodeRegistryFactory: transport.RegistryFactory{Resolve: h.cfg.Resolve, Streams: h.cfg.LogShards},
 		},
 	}
 }
@@ -367,7 +366,7 @@ func (h *Host) Start(c ReplicaConfig) (*Replica, error) {
 	}
 	r.wg.Go(r.leadAlone)
 	if c.Demotable || first.joined {
-		h.inbox.standbys.start(r, c.Demotable)
+		h.standbys.start(r, c.Demotable)
 	}
 	return r, nil
 }
@@ -381,7 +380,7 @@ func (r *Replica) load(raftID uint64, members map[uint64]string, loaded bool) er
 		return err
 	}
 	if first.joined {
-		h.inbox.joining(r)
+		h.joining.Store(r.shardID, r)
 	}
 	bootstrap, err := h.bootstrapOf(r.shardID, raftID, members)
 	if err != nil {
@@ -458,8 +457,8 @@ func (h *Host) dispatch() {
 		case <-h.events.ready:
 		}
 		for _, i := range h.events.take() {
-			l := Leader{ReplicaID: replicaOf(i.LeaderID), Term: i.Term}
-			if r := h.replica(member{i.ShardID, replicaOf(i.ReplicaID)}, l); r != nil {
+			l := Leader{ReplicaID: raftid.Replica(i.LeaderID), Term: i.Term}
+			if r := h.replica(member{i.ShardID, raftid.Replica(i.ReplicaID)}, l); r != nil {
 				r.leaderUpdated(l)
 			}
 		}
@@ -508,7 +507,7 @@ func (h *Host) started(shardID uint64) *Replica {
 // run, and the sender retries later: a replica that starts deletes incomplete snapshots.
 func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 	r := h.started(part.ShardID)
-	return r != nil && r.replicaID == replicaOf(part.ReplicaID) && r.intake.receive(part, store)
+	return r != nil && r.replicaID == raftid.Replica(part.ReplicaID) && r.intake.receive(part, store)
 }
 
 // Close stops all replicas and closes the log. Calls that wait get ErrStopped or
@@ -523,6 +522,6 @@ func (h *Host) Close() {
 	for _, r := range replicas {
 		r.close()
 	}
-	h.inbox.shut()
+	h.transport.StopInjecting()
 	h.nh.Close()
 }

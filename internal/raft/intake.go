@@ -217,7 +217,7 @@ func (in *intake) limited() *slog.Logger {
 
 func (in *intake) setDeferred(d *deferral) {
 	in.deferred = d
-	in.r.host.pacing.mute(in.r.shardID, d != nil)
+	in.r.host.transport.Mute(in.r.shardID, d != nil)
 }
 
 // tick starts cleanUp in the background if it has work.

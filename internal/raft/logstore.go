@@ -13,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
+	"github.com/latchkey-db/latchkey/internal/raft/transport"
 )
 
 // The subdirectories of a host: the Raft log, and dragonboat's identity files and received snapshots.
@@ -24,7 +25,7 @@ const (
 // logFactory opens the log of a host for dragonboat.
 type logFactory struct {
 	cfg     HostConfig
-	durable *durableLogs
+	durable *transport.DurableLogs
 	// store is set by Create.
 	store *logStore
 }
@@ -66,7 +67,7 @@ type logStore struct {
 	log *raftlog.Log
 
 	cfg     HostConfig
-	durable *durableLogs
+	durable *transport.DurableLogs
 	// doing describes a write in error messages.
 	doing string
 	// root is the directory of snapshots.
@@ -112,7 +113,7 @@ func (s *logStore) SaveRaftState(updates []raftpb.Update, worker uint64) error {
 	if err != nil {
 		return err
 	}
-	s.durable.saved(updates)
+	s.durable.Saved(updates)
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
 )
 
@@ -52,7 +53,7 @@ func (l *StoppedLog) Replicas() (map[uint64]uint64, error) {
 	}
 	replicas := make(map[uint64]uint64, len(infos))
 	for _, info := range infos {
-		replicas[info.ShardID] = replicaOf(info.ReplicaID)
+		replicas[info.ShardID] = raftid.Replica(info.ReplicaID)
 	}
 	return replicas, nil
 }

@@ -29,7 +29,7 @@ func (r *Replica) leadAlone() {
 		}
 		if r.onlyVoter() {
 			// A message without a term is valid in any term. Raft ignores it while committed entries are unapplied.
-			r.host.inbox.inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
+			r.host.transport.Inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: r.raftID.Load()})
 		}
 		r.pause(changed, pause)
 	}

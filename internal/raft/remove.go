@@ -10,6 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
 
 // Stop stops one replica for good, and returns when its machine is no longer called. Calls that wait get
@@ -18,7 +19,7 @@ func (h *Host) Stop(r *Replica) error {
 	h.mu.Lock()
 	delete(h.replicas, r.shardID)
 	h.mu.Unlock()
-	h.inbox.empty.Delete(r.shardID)
+	h.joining.Delete(r.shardID)
 	r.close()
 	return r.unload()
 }
@@ -41,7 +42,7 @@ func (h *Host) Stored() (map[uint64]uint64, error) {
 	}
 	stored := make(map[uint64]uint64, len(list))
 	for _, n := range list {
-		stored[n.ShardID] = replicaOf(n.ReplicaID)
+		stored[n.ShardID] = raftid.Replica(n.ReplicaID)
 	}
 	return stored, nil
 }

@@ -11,11 +11,11 @@ import "github.com/lni/dragonboat/v4/raftpb"
 // a non-voter counts for no quorum. A replica that lacks nothing gets a no-op entry to acknowledge.
 func (r *Replica) Resend(replicaID uint64) {
 	term, raftID := r.Serving(), r.raftIDOf(replicaID)
-	if term == 0 || r.votes(replicaID) || r.host.pacing.paused(member{r.shardID, raftID}) {
+	if term == 0 || r.votes(replicaID) || r.host.transport.SnapshotBacksOff(r.shardID, raftID) {
 		return
 	}
-	if f, ok := r.host.inbox.followers.of(r.shardID, raftID, term); ok && f.match >= r.Applied() {
+	if f, ok := r.host.transport.Follower(r.shardID, raftID, term); ok && f.Match >= r.Applied() {
 		r.proposeNoop()
 	}
-	r.host.inbox.inject(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.raftID.Load(), From: raftID, Term: term})
+	r.host.transport.Inject(raftpb.Message{Type: raftpb.HeartbeatResp, ShardID: r.shardID, To: r.raftID.Load(), From: raftID, Term: term})
 }

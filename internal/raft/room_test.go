@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pvfs "github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
@@ -38,23 +37,4 @@ func TestFollowerWithLittleRoomCatchesUp(t *testing.T) {
 			t.Errorf("the follower has applied %d of 32 small entries", got)
 		}
 	})
-}
-
-func TestSnapshotClosesAGap(t *testing.T) {
-	room, durable := false, newDurableLogs(nil)
-	f := newRoomFilter(func(uint64) bool { return room }, durable)
-	send := func(after uint64) []raftpb.Message {
-		return f.apply([]raftpb.Message{{Type: raftpb.Replicate, ShardID: testShard, LogIndex: after, Entries: []raftpb.Entry{{Index: after + 1}}}})
-	}
-	if got := send(5); len(got) != 0 {
-		t.Fatalf("passed without room: %v", got)
-	}
-	room = true
-	if got := send(9); len(got) != 1 || len(got[0].Entries) != 0 {
-		t.Errorf("after the gap: %v", got)
-	}
-	durable.saved([]raftpb.Update{{ShardID: testShard, Snapshot: raftpb.Snapshot{Index: 9}}})
-	if got := send(9); len(got) != 1 || len(got[0].Entries) != 1 {
-		t.Errorf("after the snapshot: %v", got)
-	}
 }

@@ -7,6 +7,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
 
 // A non-voter polls a silent leader after pollAfterTicks, and reports having no leader after forgetAfterTicks. Counting
@@ -54,7 +56,7 @@ func (all *standbys) note(messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
 		found, _ := all.byShard.Load(m.ShardID)
-		if s, ok := found.(*standby); ok && replicaOf(m.To) == s.r.replicaID {
+		if s, ok := found.(*standby); ok && raftid.Replica(m.To) == s.r.replicaID {
 			s.note(m)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft/transport"
 )
 
 // Poll is a starting node's request for the Standing of a replica. See docs/design/startup.md.
@@ -97,11 +99,14 @@ func (r *Replica) standing() Standing {
 }
 
 // polledEntry is the last entry of a log that had the given durable end.
-type polledEntry struct{ end, last Position }
+type polledEntry struct {
+	end  transport.LogEnd
+	last Position
+}
 
 // lastEntry reads the log only if that has changed, because the polls of a minority continue until a quorum returns.
 func (r *Replica) lastEntry() (last Position, err error) {
-	end := r.host.durable.end(r.shardID)
+	end := r.host.durable.End(r.shardID)
 	if polled := r.polled.Load(); polled != nil && polled.end == end {
 		return polled.last, nil
 	}
@@ -124,9 +129,9 @@ func (r *Replica) campaignAfter(term, membership uint64) {
 	r.election.term = max(r.election.term, term) // adopting the term is no election
 	r.mu.Unlock()
 	self := r.raftID.Load()
-	r.host.inbox.inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: self, Term: term})
+	r.host.transport.Inject(raftpb.Message{Type: raftpb.TimeoutNow, ShardID: r.shardID, To: self, Term: term})
 	// A replica whose own timer has expired ignores TimeoutNow, and waits for pre-votes instead.
 	for voter := range voters {
-		r.host.inbox.inject(raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: r.shardID, From: voter, To: self, Term: term})
+		r.host.transport.Inject(raftpb.Message{Type: raftpb.RequestPreVoteResp, ShardID: r.shardID, From: voter, To: self, Term: term})
 	}
 }

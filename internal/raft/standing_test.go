@@ -43,7 +43,7 @@ func TestOutdatedNominationStartsNoElection(t *testing.T) {
 		campaigns := func(term, membership uint64) bool {
 			nd.host.ServePolls([]Poll{{ShardID: testShard, Nominate: term, Membership: membership}})
 			time.Sleep(50 * time.Millisecond)
-			return nd.host.durable.end(testShard).Term > standing.Term
+			return nd.host.durable.End(testShard).Term > standing.Term
 		}
 		if campaigns(standing.Term-1, membership) {
 			t.Error("the replica has campaigned for an earlier term's nomination")

@@ -15,7 +15,7 @@ var errNotInLog = errors.New("the entry is not in the log")
 // AwaitCommitted waits until this replica's own log has the entry at index as a committed one.
 func (r *Replica) AwaitCommitted(ctx context.Context, index uint64) error {
 	for {
-		saved := r.host.durable.nextSave()
+		saved := r.host.durable.NextSave()
 		if r.Committed() >= index {
 			return nil
 		}

@@ -85,7 +85,7 @@ var confined = map[string]struct {
 	// but are paths below the prefix that any package may import.
 	but []string
 }{
-	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/test/sim"}}, // sim's transport loses and delays messages
+	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/raft/transport", "internal/test/sim"}}, // sim's transport loses and delays messages
 	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/node", "internal/backup/recovery", "internal/raft/walcheck"}, tests: true},
 	"go.uber.org/zap":           {packages: []string{"internal/base/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},

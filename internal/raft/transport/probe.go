@@ -1,11 +1,12 @@
-package raft
+package transport
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 )
 
 // probes confirms leadership without waiting for apply, which dragonboat's ReadIndex cannot do. Followers echo a
@@ -19,31 +20,40 @@ type probes struct {
 	mu sync.Mutex
 	// last is the number of the newest probe.
 	last uint64
-	open map[*probe]struct{}
+	open map[*Probe]struct{}
 }
 
-// probe is one leadership confirmation. It collects the followers that echo its number, or a later one, in its term.
-type probe struct {
+// Probe is one leadership confirmation. It collects the followers that echo its number, or a later one, in its term.
+type Probe struct {
+	all                   *probes
 	shardID, term, number uint64
 	echoed                map[uint64]bool
 	// changed signals that a follower has echoed the probe. It has capacity 1.
 	changed chan struct{}
 }
 
-func (s *probes) begin(shardID, term uint64) *probe {
+// BeginProbe starts a probe, which travels with the shard's next heartbeats. The caller must call End.
+func (t *Transport) BeginProbe(shardID, term uint64) *Probe { return t.probes.begin(shardID, term) }
+
+func (s *probes) begin(shardID, term uint64) *Probe {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open == nil {
-		s.open = make(map[*probe]struct{})
+		s.open = make(map[*Probe]struct{})
 	}
 	s.last++
-	p := &probe{shardID: shardID, term: term, number: s.last, echoed: make(map[uint64]bool), changed: make(chan struct{}, 1)}
+	p := &Probe{all: s, shardID: shardID, term: term, number: s.last, echoed: make(map[uint64]bool), changed: make(chan struct{}, 1)}
 	s.open[p] = struct{}{}
 	s.running.Add(1)
 	return p
 }
 
-func (s *probes) end(p *probe) {
+// Changed returns a channel that receives a value after a follower has echoed the probe.
+func (p *Probe) Changed() <-chan struct{} { return p.changed }
+
+// End stops sending the probe. It must be called only once.
+func (p *Probe) End() {
+	s := p.all
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, p)
@@ -65,7 +75,7 @@ func (s *probes) added(messages []raftpb.Message) []raftpb.Message {
 		}
 		m := messages[i]
 		for p := range s.open {
-			if p.shardID == m.ShardID && !p.echoed[replicaOf(m.To)] {
+			if p.shardID == m.ShardID && !p.echoed[raftid.Replica(m.To)] {
 				m.Hint, m.HintHigh = 0, s.last
 				messages = append(messages, m)
 				break
@@ -89,7 +99,7 @@ func (s *probes) note(messages []raftpb.Message) {
 		}
 		for p := range s.open {
 			if p.shardID == m.ShardID && p.term == m.Term && m.HintHigh >= p.number {
-				p.echoed[replicaOf(m.From)] = true
+				p.echoed[raftid.Replica(m.From)] = true
 				select {
 				case p.changed <- struct{}{}:
 				default:
@@ -99,10 +109,10 @@ func (s *probes) note(messages []raftpb.Message) {
 	}
 }
 
-// hasQuorum reports whether the leader and the replicas that echoed p are a majority of the voters.
-func (s *probes) hasQuorum(p *probe, leader uint64, voters map[uint64]string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// HasQuorum reports whether the leader and the replicas that echoed p are a majority of the voters.
+func (p *Probe) HasQuorum(leader uint64, voters map[uint64]string) bool {
+	p.all.mu.Lock()
+	defer p.all.mu.Unlock()
 	votes := 0
 	for id := range voters {
 		if id == leader || p.echoed[id] {
@@ -110,42 +120,4 @@ func (s *probes) hasQuorum(p *probe, leader uint64, voters map[uint64]string) bo
 		}
 	}
 	return votes > len(voters)/2
-}
-
-// CommitBound confirms the leadership as Confirm does, but does not wait for apply. No replica had applied an
-// entry after index when the call began. The entry at index may not be committed yet.
-func (r *Replica) CommitBound(ctx context.Context) (index uint64, err error) {
-	return r.bounds.Get(ctx, struct{}{})
-}
-
-// LogBound returns the higher of the last durable log index and the applied index. Once the caller has confirmed
-// leadership, it is equivalent to the result of CommitBound.
-func (r *Replica) LogBound() uint64 { return max(r.host.durable.lastIndex(r.shardID), r.Applied()) }
-
-func (r *Replica) commitBoundOnce(context.Context, struct{}) (index uint64, err error) {
-	term := r.Serving()
-	index = r.LogBound()
-	probes := &r.host.inbox.probes
-	p := probes.begin(r.shardID, term)
-	defer probes.end(p)
-	r.Stall("probe")
-	// The ReadIndex only makes dragonboat send heartbeats now. If it fails, the periodic ones carry the probe.
-	_, _ = r.nh.ReadIndex(r.shardID, r.host.attemptTimeout())
-	for {
-		changed, err := r.checkServing(term)
-		if err != nil {
-			return 0, err
-		}
-		if _, voters := r.Voters(); probes.hasQuorum(p, r.replicaID, voters) {
-			break
-		}
-		select {
-		case <-p.changed:
-		case <-changed:
-		}
-	}
-	if r.Voted().Term != term {
-		return 0, ErrNotLeader
-	}
-	return index, nil
 }

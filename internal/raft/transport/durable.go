@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"sync"
@@ -6,36 +6,40 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// durableLogs tracks how far the log of each shard on a host has been fsynced.
+// DurableLogs tracks how far the log of each shard on a host has been fsynced.
 //
 // Dragonboat sends Replicate messages before it saves the step that produced them. That is safe if
 // a term and a commit need another replica's response, which arrives in a later step. A sole voter
 // needs none: it would tell a learner of a term or a commit that a crash can still undo. The
 // transport therefore holds such a message until the log has caught up with it.
-type durableLogs struct {
+type DurableLogs struct {
 	// stop is closed when the host closes.
 	stop <-chan struct{}
 
 	mu sync.Mutex
-	// ends holds the Raft term and the last index by shard; protected by mu.
-	ends map[uint64]Position
+	// ends is keyed by shard ID, and protected by mu.
+	ends map[uint64]LogEnd
 	// changed is closed after the next save, and is nil without a waiter; protected by mu.
 	changed chan struct{}
 }
 
-func newDurableLogs(stop <-chan struct{}) *durableLogs {
-	return &durableLogs{stop: stop, ends: make(map[uint64]Position)}
+// LogEnd is the newest term of a replica and the index of its last entry, which may be of an earlier term.
+type LogEnd struct{ Term, Index uint64 }
+
+// NewDurableLogs returns an empty tracker. Closing stop fails the messages that wait for a save.
+func NewDurableLogs(stop <-chan struct{}) *DurableLogs {
+	return &DurableLogs{stop: stop, ends: make(map[uint64]LogEnd)}
 }
 
-// opened records where a shard's log ends before its replica starts.
-func (d *durableLogs) opened(shardID uint64, end logEnd) {
+// Opened records where a shard's log ends before its replica starts.
+func (d *DurableLogs) Opened(shardID uint64, end LogEnd) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ends[shardID] = Position{Term: end.term, Index: end.last}
+	d.ends[shardID] = end
 }
 
-// saved records a step whose terms, snapshots and entries have been fsynced.
-func (d *durableLogs) saved(updates []raftpb.Update) {
+// Saved records a step whose terms, snapshots and entries have been fsynced.
+func (d *DurableLogs) Saved(updates []raftpb.Update) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range updates {
@@ -56,7 +60,7 @@ func (d *durableLogs) saved(updates []raftpb.Update) {
 }
 
 // await blocks until the term and the commit index of every Replicate message are durable.
-func (d *durableLogs) await(messages []raftpb.Message) error {
+func (d *DurableLogs) await(messages []raftpb.Message) error {
 	for i := range messages {
 		m := &messages[i]
 		if m.Type != raftpb.Replicate {
@@ -66,7 +70,7 @@ func (d *durableLogs) await(messages []raftpb.Message) error {
 			select {
 			case <-changed:
 			case <-d.stop:
-				return ErrStopped
+				return errClosed
 			}
 		}
 	}
@@ -74,7 +78,7 @@ func (d *durableLogs) await(messages []raftpb.Message) error {
 }
 
 // pending returns nil if the message may be sent, and otherwise a channel that the next save closes.
-func (d *durableLogs) pending(m *raftpb.Message) <-chan struct{} {
+func (d *DurableLogs) pending(m *raftpb.Message) <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if end := d.ends[m.ShardID]; m.Term <= end.Term && m.Commit <= end.Index {
@@ -83,24 +87,21 @@ func (d *durableLogs) pending(m *raftpb.Message) <-chan struct{} {
 	return d.nextSaveLocked()
 }
 
-// lastIndex returns the index of a shard's last durable entry.
-func (d *durableLogs) lastIndex(shardID uint64) uint64 { return d.end(shardID).Index }
-
-// end returns a shard's durable term and the index of its last durable entry.
-func (d *durableLogs) end(shardID uint64) Position {
+// End returns a shard's durable term and the index of its last durable entry.
+func (d *DurableLogs) End(shardID uint64) LogEnd {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.ends[shardID]
 }
 
-// nextSave returns a channel that the next save of any shard closes.
-func (d *durableLogs) nextSave() <-chan struct{} {
+// NextSave returns a channel that the next save of any shard closes.
+func (d *DurableLogs) NextSave() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.nextSaveLocked()
 }
 
-func (d *durableLogs) nextSaveLocked() <-chan struct{} {
+func (d *DurableLogs) nextSaveLocked() <-chan struct{} {
 	if d.changed == nil {
 		d.changed = make(chan struct{})
 	}

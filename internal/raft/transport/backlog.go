@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"slices"
@@ -50,7 +50,8 @@ func (b *backlog) take(limit int) raftpb.Message {
 // dropTo removes the unsent entries up to an index.
 func (b *backlog) dropTo(index uint64) {
 	m := &b.unsent
-	if index = min(index, b.end()); index <= m.LogIndex {
+	index = min(index, b.end())
+	if index <= m.LogIndex {
 		return
 	}
 	dropped := m.Entries[:index-m.LogIndex]

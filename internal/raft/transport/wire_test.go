@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
@@ -22,14 +23,14 @@ func (l *loop) Listen(message func(string, []byte), chunk func(string, []byte) b
 
 func (l *loop) StopListening() { l.message, l.chunk = nil, nil }
 
-func (l *loop) Connect(context.Context, string) (WireConn, error) {
+func (l *loop) Connect(context.Context, string) (Conn, error) {
 	return loopConn(func(b []byte) error {
 		l.message(l.name, b)
 		return nil
 	}), nil
 }
 
-func (l *loop) ConnectSnapshot(context.Context, string) (WireConn, error) {
+func (l *loop) ConnectSnapshot(context.Context, string) (Conn, error) {
 	return loopConn(func(b []byte) error {
 		if !l.chunk(l.name, b) {
 			return errNoPeers
@@ -49,7 +50,11 @@ func TestForeignMessagesAreDropped(t *testing.T) {
 	wire := &loop{name: "a"}
 	var batches []raftpb.MessageBatch
 	var chunks []raftpb.Chunk
-	transport := wired{wire: wire, durable: newDurableLogs(nil), pacing: &pacing{}, probes: &probes{}, commitLimits: &commitLimits{}, log: slog.New(slog.DiscardHandler)}.Create(config.NodeHostConfig{},
+	transport := New(Config{
+		Wire: wire, Durable: NewDurableLogs(nil), Log: slog.New(slog.DiscardHandler),
+		Inspect:      func(messages []raftpb.Message) []raftpb.Message { return messages },
+		ReceiveChunk: func(c raftpb.Chunk, store raftio.ChunkHandler) bool { return store(c) },
+	}).Create(config.NodeHostConfig{},
 		func(b raftpb.MessageBatch) { batches = append(batches, b) },
 		func(c raftpb.Chunk) bool {
 			chunks = append(chunks, c)
@@ -93,7 +98,7 @@ func TestForeignMessagesAreDropped(t *testing.T) {
 // The shards of a worker that writes the log share a connection to each host.
 func TestShardsOfAWorkerShareAConnection(t *testing.T) {
 	const workers = 2
-	book, err := registryFactory{resolve: func(host string) (string, bool) { return "at " + host, true }, streams: workers}.Create("", 4, nil)
+	book, err := RegistryFactory{Resolve: func(host string) (string, bool) { return "at " + host, true }, Streams: workers}.Create("", 4, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

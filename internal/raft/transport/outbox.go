@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"fmt"
@@ -22,7 +22,7 @@ const (
 //
 // It only drops, delays, splits and joins messages. The follower rejects a gap, and the leader then sends again.
 type outbox struct {
-	conn      WireConn
+	conn      Conn
 	followers *followers
 	wg        sync.WaitGroup
 
@@ -38,7 +38,7 @@ type outbox struct {
 	err error
 }
 
-func newOutbox(conn WireConn, f *followers) *outbox {
+func newOutbox(conn Conn, f *followers) *outbox {
 	return &outbox{conn: conn, followers: f, turn: make(chan struct{}, 1), backlogs: make(map[uint64]*backlog)}
 }
 
@@ -112,7 +112,7 @@ func (o *outbox) backlogLocked(shardID uint64) *backlog {
 		return nil
 	}
 	if sameTerm {
-		b.dropTo(f.match)
+		b.dropTo(f.Match)
 	}
 	return b
 }
@@ -162,7 +162,7 @@ func (o *outbox) writeLocked(batch raftpb.MessageBatch, messages []raftpb.Messag
 // connection's context at the latest.
 func (o *outbox) close() {
 	o.lock()
-	o.err = ErrStopped
+	o.err = errClosed
 	o.unlock()
 	o.wg.Wait()
 	o.conn.Close()

@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"slices"
@@ -7,12 +7,11 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Pause stops the growth of some shards' followers, and resumes all others (docs/design/full-disks.md). A paused follower
-// receives no entries or snapshots, and its leader treats it as down. It still knows its leader, votes and can be elected.
-// The shards need not be running yet. The map must not be changed afterwards.
-func (h *Host) Pause(shards map[uint64]bool) { h.pacing.followers.shards.Store(&shards) }
+// Pause drops the entries and snapshots for some shards, and their heartbeat responses. It resumes all other shards.
+// The map must not be changed afterwards.
+func (t *Transport) Pause(shards map[uint64]bool) { t.pacing.followers.shards.Store(&shards) }
 
-// pausedShards filters the messages of the shards that Host.Pause has named.
+// pausedShards filters the messages of the shards that Transport.Pause has named.
 type pausedShards struct {
 	shards atomic.Pointer[map[uint64]bool]
 }

@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"sync"
@@ -9,9 +9,9 @@ import (
 // roomFilter drops incoming entries that do not fit on the disk. The leader sends them again.
 // See docs/design/full-disks.md.
 type roomFilter struct {
-	// admit is HostConfig.AdmitEntries.
+	// admit is Config.AdmitEntries.
 	admit   func(size uint64) bool
-	durable *durableLogs
+	durable *DurableLogs
 
 	mu sync.Mutex
 	// gaps has, by shard ID, the index after which entries were dropped; protected by mu.
@@ -19,7 +19,7 @@ type roomFilter struct {
 }
 
 // newRoomFilter returns nil if admit is nil.
-func newRoomFilter(admit func(size uint64) bool, durable *durableLogs) *roomFilter {
+func newRoomFilter(admit func(size uint64) bool, durable *DurableLogs) *roomFilter {
 	if admit == nil {
 		return nil
 	}
@@ -45,7 +45,7 @@ func (f *roomFilter) apply(messages []raftpb.Message) []raftpb.Message {
 func (f *roomFilter) passes(m *raftpb.Message) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if gap, ok := f.gaps[m.ShardID]; ok && m.LogIndex > gap && f.durable.lastIndex(m.ShardID) <= gap {
+	if gap, ok := f.gaps[m.ShardID]; ok && m.LogIndex > gap && f.durable.End(m.ShardID).Index <= gap {
 		m.Entries = nil
 		return true
 	}

@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"testing"
@@ -15,7 +15,7 @@ func TestProbeCountsOnlyVotersOfItsShardAndTerm(t *testing.T) {
 		var s probes
 		p := s.begin(1, 5)
 		s.note([]raftpb.Message{{Type: raftpb.HeartbeatResp, ShardID: echo.shardID, Term: echo.term, From: echo.from, HintHigh: 100}})
-		if s.hasQuorum(p, 1, map[uint64]string{1: "", 2: "", 3: ""}) != echo.counts {
+		if p.HasQuorum(1, map[uint64]string{1: "", 2: "", 3: ""}) != echo.counts {
 			t.Errorf("wrong result for %+v", echo)
 		}
 	}

@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"slices"
@@ -31,7 +31,8 @@ func (a acks) withoutDuplicates(messages []raftpb.Message) []raftpb.Message {
 		}
 		this, last := ack{m.From, m.To, m.Term, m.LogIndex, time.Now()}, a[m.ShardID]
 		sent := last.at
-		if last.at = this.at; last == this && this.at.Sub(sent) < ackDedupWindow {
+		last.at = this.at
+		if last == this && this.at.Sub(sent) < ackDedupWindow {
 			return true
 		}
 		a[m.ShardID] = this

@@ -1,4 +1,4 @@
-package raft
+package transport
 
 import (
 	"slices"
@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// After a failed snapshot transfer, Replica.Resend skips that replica for a time that doubles with each failure,
+// After a failed snapshot transfer, SnapshotBacksOff is true for that replica for a time that doubles with each failure,
 // between these bounds.
 const (
 	firstResendPause = 250 * time.Millisecond
@@ -38,15 +38,18 @@ type backoff struct {
 	pause time.Duration
 }
 
-// mute sets whether a shard's heartbeat responses and rejections are dropped. A leader sends no
+// Mute sets whether a shard's heartbeat responses and rejections are dropped. A leader sends no
 // snapshot to a replica that does not respond.
-func (p *pacing) mute(shardID uint64, on bool) {
+func (t *Transport) Mute(shardID uint64, on bool) {
+	p := &t.pacing
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.muted == nil {
 		p.muted = make(map[uint64]bool)
 	}
-	if p.muted[shardID] = on; !on {
+	if on {
+		p.muted[shardID] = true
+	} else {
 		delete(p.muted, shardID)
 	}
 	p.muting.Store(len(p.muted) > 0)
@@ -78,10 +81,11 @@ func (p *pacing) sent(to member, err error) {
 	p.failed[to] = backoff{time.Now(), timing.Backoff(p.failed[to].pause, firstResendPause, maxResendPause)}
 }
 
-// paused reports whether a transfer to a remote replica has failed too recently for another.
-func (p *pacing) paused(to member) bool {
+// SnapshotBacksOff reports whether a transfer to a remote replica has failed too recently for another.
+func (t *Transport) SnapshotBacksOff(shardID, raftID uint64) bool {
+	p := &t.pacing
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b, ok := p.failed[to]
+	b, ok := p.failed[member{shardID, raftID}]
 	return ok && time.Since(b.since) < b.pause
 }
