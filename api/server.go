@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/base/accept"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
@@ -72,9 +73,8 @@ type Server struct {
 	times       requestTimes
 	paths       callPaths
 
-	// background counts the background goroutines. stopWatching cancels them, except the one that runs the inner gRPC server.
-	background   sync.WaitGroup
-	stopWatching context.CancelFunc
+	// background has the server's own goroutines. The one that runs the inner gRPC server ends only with that server.
+	background *lifetime.Lifetime
 
 	// mu protects the fields below.
 	mu sync.Mutex
@@ -175,14 +175,13 @@ func NewServer(c Config) (*Server, error) {
 // startBackground starts the goroutines that Stop ends.
 func (s *Server) startBackground() {
 	c := &s.config
-	ctx, cancel := context.WithCancel(context.Background())
-	s.stopWatching = cancel
-	s.background.Go(func() { s.streams.watchLeader(ctx, c.Backend.Cluster, c.ElectionTimeout) })
-	s.background.Go(func() {
+	s.background = lifetime.New(context.Background())
+	s.background.Go(func(ctx context.Context) { s.streams.watchLeader(ctx, c.Backend.Cluster, c.ElectionTimeout) })
+	s.background.Go(func(ctx context.Context) {
 		s.timeline.follow(ctx, c.Backend.Maintenance, func() bool { return c.Backend.Cluster.Leader() != 0 })
 	})
-	s.background.Go(func() { s.served("pipe", s.inner.Serve(s.pipe)) })
-	s.background.Go(func() { s.watchBudgets(ctx) })
+	s.background.Go(func(context.Context) { s.served("pipe", s.inner.Serve(s.pipe)) })
+	s.background.Go(s.watchBudgets)
 }
 
 // options returns the options of a gRPC server. most bounds the concurrent calls of a connection.
@@ -291,7 +290,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.stopped = true
 	s.mu.Unlock()
 
-	s.stopWatching()
+	s.background.Cancel(nil)
 	s.health.Shutdown()
 	s.streams.end()
 
@@ -327,7 +326,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.locks.Close()
 	s.serving.Wait()
 	s.streams.readers.Wait()
-	s.background.Wait()
+	s.background.Stop()
 }
 
 // awaitHandlers rejects new HTTP requests, and waits for those in flight, including WebSockets, until ctx ends.

@@ -5,7 +5,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -49,26 +49,21 @@ type Service struct {
 	outcomes outcomes
 	budgets  budgetCache
 	checked  checkCache
-	stop     context.CancelFunc
-	wg       sync.WaitGroup
+	counting *lifetime.Lifetime
 }
 
 var _ mount.Service = (*Service)(nil)
 
 // Start returns a service and starts counting reshards and moves.
 func Start(c Config) *Service {
-	ctx, stop := context.WithCancel(context.Background())
-	s := &Service{c: c, checked: newCheckCache(), stop: stop}
+	s := &Service{c: c, checked: newCheckCache()}
 	state := c.Cluster.State()
-	s.wg.Go(func() { s.countOutcomes(ctx, state) })
+	s.counting = lifetime.Start(func(ctx context.Context) { s.countOutcomes(ctx, state) })
 	return s
 }
 
 // Close stops the counting.
-func (s *Service) Close() {
-	s.stop()
-	s.wg.Wait()
-}
+func (s *Service) Close() { s.counting.Stop() }
 
 // Register adds the services to a gRPC server.
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -20,9 +21,7 @@ const (
 // lag checks, for all streams together, that the node keeps up with the shards of their calls.
 type lag struct {
 	config   *Config
-	ctx      context.Context //nolint:containedctx // the lifetime of the checks
-	cancel   context.CancelFunc
-	checking sync.WaitGroup
+	checking *lifetime.Lifetime
 
 	// mu protects streams, shards and its elements.
 	mu      sync.Mutex
@@ -38,8 +37,7 @@ type shardLag struct {
 }
 
 func newLag(c *Config) *lag {
-	ctx, cancel := context.WithCancel(context.Background())
-	return &lag{config: c, ctx: ctx, cancel: cancel, streams: make(map[*stream]struct{}), shards: make(map[uint64]*shardLag)}
+	return &lag{config: c, checking: lifetime.New(context.Background()), streams: make(map[*stream]struct{}), shards: make(map[uint64]*shardLag)}
 }
 
 // subscribe has a stream review its calls whenever a shard starts or stops lagging.
@@ -62,9 +60,9 @@ func (l *lag) lagging(shard uint64, key []byte) bool {
 	if s == nil {
 		s = &shardLag{id: shard}
 		l.shards[shard] = s
-		l.checking.Go(func() {
-			for l.check(s) {
-				timing.Sleep(l.ctx, barrierInterval)
+		l.checking.Go(func(ctx context.Context) {
+			for l.check(ctx, s) {
+				timing.Sleep(ctx, barrierInterval)
 			}
 		})
 	}
@@ -73,8 +71,8 @@ func (l *lag) lagging(shard uint64, key []byte) bool {
 }
 
 // check passes one read barrier. It returns false if the shard is no longer to be checked.
-func (l *lag) check(s *shardLag) bool {
-	pending, passed := context.WithCancel(l.ctx)
+func (l *lag) check(ctx context.Context, s *shardLag) bool {
+	pending, passed := context.WithCancel(ctx)
 	var diagnosis sync.WaitGroup
 	defer diagnosis.Wait()
 	defer passed()
@@ -84,20 +82,20 @@ func (l *lag) check(s *shardLag) bool {
 		}
 		l.set(s, false)
 	})
-	for key := l.keyOf(s); key != nil; key = l.keyOf(s) {
-		if l.config.Barrier(l.ctx, key) == nil {
+	for key := l.keyOf(ctx, s); key != nil; key = l.keyOf(ctx, s) {
+		if l.config.Barrier(ctx, key) == nil {
 			return true
 		}
-		timing.Sleep(l.ctx, slowBarrier)
+		timing.Sleep(ctx, slowBarrier)
 	}
 	return false
 }
 
 // keyOf returns the key for the next barrier, or forgets the shard and returns nil.
-func (l *lag) keyOf(s *shardLag) []byte {
+func (l *lag) keyOf(ctx context.Context, s *shardLag) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(s.asked) > maxUnasked || l.ctx.Err() != nil {
+	if time.Since(s.asked) > maxUnasked || ctx.Err() != nil {
 		delete(l.shards, s.id)
 		return nil
 	}
@@ -115,7 +113,4 @@ func (l *lag) set(s *shardLag, lagging bool) {
 	}
 }
 
-func (l *lag) close() {
-	l.cancel()
-	l.checking.Wait()
-}
+func (l *lag) close() { l.checking.Stop() }

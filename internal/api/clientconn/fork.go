@@ -15,6 +15,8 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 const (
@@ -96,17 +98,15 @@ func (f *Fork) HTTP() net.Listener { return &branch{f, f.http} }
 // Run accepts connections until the listener fails or is closed. It returns when
 // the last handshake has ended.
 func (f *Fork) Run() error {
-	ctx, cancel := context.WithCancel(context.Background())
-	var handshakes sync.WaitGroup
-	defer handshakes.Wait()
-	defer cancel()
+	handshakes := lifetime.New(context.Background())
+	defer handshakes.Stop()
 	defer func() { _ = f.close() }()
 	for {
 		raw, err := f.listener.Accept()
 		if err != nil {
 			return err
 		}
-		handshakes.Go(func() { f.handshake(ctx, raw) })
+		handshakes.Go(func(ctx context.Context) { f.handshake(ctx, raw) })
 	}
 }
 
