@@ -54,12 +54,11 @@ var (
 	ErrDowngradeVersionFormat  = rpctypes.ErrGRPCWrongDowngradeVersionFormat
 	ErrDowngradeVersionTarget  = rpctypes.ErrGRPCInvalidDowngradeTargetVersion
 
-	// etcd sends these with code Unknown, whatever code its client library
-	// gives them.
+	// ErrTooManyRequests and ErrUnknownMethod have code Unknown as in etcd, whatever code its client library gives them.
 	ErrTooManyRequests = Unknown("etcdserver: too many requests")
 	ErrUnknownMethod   = Unknown("etcdserver: unknown method")
 
-	// The errors of a waiter whose queue entry was deleted. Like etcd, Lock and Election send them with code Unknown.
+	// ErrLockLost and ErrCampaignLost tell a waiter that its queue entry was deleted. As in etcd, they have code Unknown.
 	ErrLockLost     = Unknown("mutex: session is expired")
 	ErrCampaignLost = Unknown("election: session is expired")
 	ErrNoLeaderKey  = Unknown(`"leader" field must be provided`)
