@@ -116,6 +116,17 @@ func (ls *keyLocks) lowestResolved(spans []keys.Span) int64 {
 	return rev
 }
 
+// highestResolved returns the highest keyLock.resolved of the exclusive locks that overlap span, or 0 if there is none.
+func (ls *keyLocks) highestResolved(span keys.Span) (rev int64) {
+	ls.bySpan.Find(span, func(l lockedSpan) bool {
+		if l.exclusively {
+			rev = max(rev, l.resolved)
+		}
+		return false
+	})
+	return rev
+}
+
 // findConflict calls fn for each lock that conflicts with the reads and writes, possibly more than once, until fn
 // returns true. It reports whether fn did. A write conflicts with any lock, and a read with an exclusive one.
 func (ls *keyLocks) findConflict(reads, writes []keys.Span, fn func(*keyLock) bool) bool {

@@ -233,6 +233,10 @@ func (s *Store) HeldFrom(spans ...keys.Span) int64 {
 	return s.state.Load().keyLocks.lowestResolved(spans)
 }
 
+// HeldUpTo returns the highest value that HeldFrom can have for the current exclusive key locks in span, or 0 if there is
+// none. All of these locks are gone when HeldFrom exceeds it.
+func (s *Store) HeldUpTo(span keys.Span) int64 { return s.state.Load().keyLocks.highestResolved(span) }
+
 // Resolve raises the resolved revision to rev. The revision must be closed, and the store must have applied
 // all changes and key locks that preceded the closing.
 func (s *Store) Resolve(rev int64) {

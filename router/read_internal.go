@@ -76,12 +76,37 @@ func (r *routing) openInShard(ctx context.Context, read reading, scope *contract
 		if err := barrier(ctx, read.d, scope); err != nil {
 			return nil, err
 		}
-		// open waits for key locks, because their transaction may have been acknowledged already.
+		if err := r.awaitKeyLocks(ctx, read, scope); err != nil {
+			return nil, err
+		}
 		l, err := r.open(ctx, []reading{read}, read.d.Rev(), r.system.State().Order.Compacted)
 		if !errors.Is(err, errMoved) {
 			return l, err
 		}
 	}
+}
+
+// awaitKeyLocks waits for the exclusive key locks that a local replica now has on the keys of a read, or on the key of its
+// scope. Their transactions may have been acknowledged already, at revisions that the shard has not reached.
+func (r *Router) awaitKeyLocks(ctx context.Context, read reading, scope *contract.Scope) error {
+	spans := read.spans
+	if scope != nil {
+		if len(scope.Key) == 0 {
+			return nil
+		}
+		spans = []keys.Span{keys.Point(scope.Key)}
+	}
+	local := read.d.replica()
+	var highest int64
+	for _, span := range spans {
+		highest = max(highest, local.HeldUpTo(span))
+	}
+	if highest == 0 {
+		return nil
+	}
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	return local.Data.AwaitSettled(ctx, func() bool { return local.HeldFrom(spans...) > highest })
 }
 
 func (r *Router) peek(ctx context.Context, q readRequest, least int64) (*pb.RangeResponse, error) {
