@@ -7,26 +7,28 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Who is the second of a queue asks ahead for what it will need when its turn comes: its lease is renewed,
-// without a proof. What proves it is that the release applies here, if the leader has proposed that after it was
-// asked (raft.Mark). Then the grant costs no message more.
+// The second waiter of a queue renews its lease early, and gets a mark (raft.Mark) in place of a read barrier. If the
+// leader proposes the release after that, applying it passes the mark, and the grant needs no further message.
 
-// maxAhead bounds how long before a grant that was asked for. What is older is asked anew: the client is to have
-// the whole of its time, and is not to hear of the past.
+// maxAhead bounds the age of an early renewal at the grant. An older one is repeated, so that the client gets
+// nearly its whole TTL and a recent result.
 const maxAhead = 100 * time.Millisecond
 
-// ahead is what was asked ahead.
+// ahead is an early renewal.
 type ahead struct {
 	began  time.Time
 	ttl    int64
 	proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 }
 
-// renewAhead renews an entry's lease without a read barrier. On success it sends the result to answer, which is buffered.
+// renewAhead renews an entry's lease early. On success it sends the result to answer, which is buffered. After a failure,
+// the waiter renews when its turn comes.
 func (s *Service) renewAhead(ctx context.Context, p Place, answer chan<- ahead) {
+	// A later result would be useless, and calls to a stalled shard must not pile up.
+	ctx, cancel := context.WithTimeout(ctx, maxAhead)
+	defer cancel()
 	a := ahead{began: time.Now()}
 	var err error
-	// What fails is asked again when the turn has come.
 	if a.ttl, a.proved, err = s.store.LeaseRenewAhead(ctx, p.Lease, []byte(p.Key)); err == nil && a.ttl > 0 {
 		answer <- a
 	}

@@ -23,9 +23,9 @@ type Store interface {
 	// LeaseRenew renews a lease at the moment of the call. A TTL of 0 says that there is no
 	// such lease.
 	LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error)
-	// LeaseRenewAhead renews a lease whose home has a key, and leaves the proof to what that shard applies
-	// later: until then proved answers nothing, and afterwards it is RangeInShard of a moment behind the
-	// call. A ttl of 0 says that nothing was renewed.
+	// LeaseRenewAhead renews a lease, without a read barrier of the shard of key. proved returns a nil response until that
+	// shard has applied a later proposal. Then it reads like RangeInShard, from a state that follows the renewal. A ttl
+	// of 0 means that the caller must renew as usual.
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error)
 	// LeaseTimeToLive tells what a lease has left, a TTL of -1 that there is no such lease.

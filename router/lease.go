@@ -11,7 +11,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -194,61 +193,6 @@ func (r *routing) tryLeaseRenew(ctx context.Context, id int64, admit contract.Ad
 	})
 	return resp, err
 }
-
-// LeaseRenewAhead renews a lease without the round trip that confirms leadership; the leader's next proposal confirms it
-// instead. The lease and key must be on the same shard, which needs a local replica. A ttl of 0 means that nothing was
-// renewed. The returned function, proved, returns a nil response until the replica has applied such a proposal.
-// Afterwards it reads like RangeInShard, and sees every change acknowledged before LeaseRenewAhead was called.
-func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
-	err = r.reroute(ctx, func(rt *routing) error {
-		ttl, proved, err = rt.tryRenewAhead(ctx, id, key)
-		return err
-	})
-	return ttl, proved, err
-}
-
-func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
-	d, err := r.lease(id)
-	if err != nil {
-		return 0, nil, err
-	}
-	local := d.replica()
-	if owner, err := r.span(keys.Point(key)); err != nil || owner != d || local == nil {
-		return 0, nil, err
-	}
-	a, err := r.access(ctx)
-	if err != nil {
-		return 0, nil, err
-	}
-	if err := r.mayRenew(ctx, a, id, nil); err != nil {
-		return 0, nil, err
-	}
-	var ahead shard.Ahead
-	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
-		ahead, err = l.RenewAheadAt(ctx, a.epoch(), id)
-		return a.refused(err)
-	})
-	passed := func(_ context.Context, at dataShard, _ *contract.Scope) error {
-		if at != d || !local.Passed(ahead.Mark) || local.Frozen() {
-			return errNotPassed
-		}
-		return nil
-	}
-	return ahead.TTL, func(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-		resp, err := r.rangeInShard(ctx, readRequest{keys: req}, passed)
-		if errors.Is(err, errNotPassed) {
-			return nil, nil
-		}
-		return resp, err
-	}, err
-}
-
-// errNotPassed means that a renewal by LeaseRenewAhead is still unconfirmed: no later proposal of its leader has been applied.
-var errNotPassed = errors.New("no later proposal has been applied")
 
 // LeaseTimeToLive returns a lease's remaining TTL and, on request, its keys. An unknown lease is lease.ErrNotFound.
 func (r *Router) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {

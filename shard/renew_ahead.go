@@ -17,6 +17,8 @@ type Ahead struct {
 
 // RenewAheadAt is RenewAt without the read barrier, which the caller completes with Replica.Passed. It declines a
 // renewal that needs a log entry, would have to wait, or has a lock delay. Errors are those of RenewAt.
+//
+// For lease 0 it returns only the mark. Releases up to 1.1 return the zero mark instead.
 func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int64) (a Ahead, err error) {
 	if _, ok := d.delayLease(id); ok || d.paused() {
 		return a, nil
@@ -26,14 +28,17 @@ func (d *Data) RenewAheadAt(_ context.Context, epoch contract.AuthEpoch, id int6
 		return a, err
 	}
 	rec, ok := d.leases.Get(id)
-	if !ok || rec.Ending || n.Status != lease.Live {
+	renewed := ok && !rec.Ending && n.Status == lease.Live
+	if !renewed && id != contract.NoLease {
 		return a, nil
 	}
 	// Take the mark after the renewal. If a later batch of this term applies, no newer leader existed during the renewal.
 	if a.Mark, ok = d.replica.Mark(n.term); !ok {
 		return a, raft.ErrNotLeader
 	}
-	a.TTL = rec.TTL
-	d.observer.LeaseRenewed()
+	if renewed {
+		a.TTL = rec.TTL
+		d.observer.LeaseRenewed()
+	}
 	return a, nil
 }

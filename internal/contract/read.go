@@ -9,8 +9,8 @@ import (
 // Reader reads keys.
 type Reader interface {
 	Read(ctx context.Context, q Query) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease that is on the shard of key, without a read barrier. proved returns nil until
-	// that shard has applied a later proposal, and then reads InShard. A ttl of 0 means that nothing was renewed.
+	// LeaseRenewAhead renews a lease, without a read barrier of the shard of key. proved returns nil until that
+	// shard has applied a later proposal, and then reads InShard. A ttl of 0 means that the caller must renew as usual.
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error)
 	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
 	// keys.DelayLease.
@@ -32,6 +32,9 @@ type Query struct {
 	// MinRevision is the oldest state that Peek accepts.
 	MinRevision int64
 }
+
+// NoLease is the lease ID of a key without a lease. No lease has it.
+const NoLease int64 = 0
 
 // Consistency says how recent the result of a query is.
 type Consistency int

@@ -101,8 +101,10 @@ func TestLaggingNodeServesNoAnonymousLeaseCall(t *testing.T) {
 func TestLaggingNodeRenewsNoLeaseAhead(t *testing.T) {
 	laggingNodes(t, func(c *cluster, fresh, stale *process) {
 		id := c.leaseBeforeAuth(fresh, stale)
-		if ttl, _, err := stale.router.LeaseRenewAhead(c.tb.Context(), id, []byte("b/k")); ttl != 0 {
-			c.tb.Errorf("an anonymous renewal: %d, %v", ttl, err)
+		for _, key := range []string{"a/k", "b/k"} {
+			if ttl, _, err := stale.router.LeaseRenewAhead(c.tb.Context(), id, []byte(key)); ttl != 0 {
+				c.tb.Errorf("an anonymous renewal for %s: %d, %v", key, ttl, err)
+			}
 		}
 		fresh.wantNotRenewed(c.tb, id)
 	})
