@@ -114,6 +114,8 @@ type Data struct {
 	blocked, blockedBytes atomic.Int64
 	// pending counts the in-flight commands that register a foreign lease.
 	pending pendingLeases
+	// returning delays the release of foreign leases that keep coming back.
+	returning returningLeases
 	// others is how the shard reaches others, nil until Connect.
 	others  atomic.Pointer[contract.OtherShards]
 	sweeper *sweeper

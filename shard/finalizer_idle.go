@@ -129,7 +129,14 @@ func (d *Data) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []
 	if term == 0 {
 		return nil, raft.ErrNotLeader
 	}
-	idle := slices.DeleteFunc(slices.Clone(refs), func(r lease.Ref) bool { return !d.leases.CheckIdle(r.ID) || d.pending.has(r.ID) })
+	var idle []lease.Ref
+	now := d.keeper.now()
+	for _, ref := range refs {
+		unused := d.leases.CheckIdle(ref.ID) && !d.pending.has(ref.ID)
+		if d.returning.releases(now, ref.ID, unused) {
+			idle = append(idle, ref)
+		}
+	}
 	if len(idle) == 0 {
 		return nil, nil
 	}

@@ -73,6 +73,22 @@ func TestLeaseExpiresWithoutAShardThatItLeft(t *testing.T) {
 	}
 }
 
+// A lease that returns to a shard stays registered for a minute after its last use.
+func TestReturningLeaseKeepsItsRegistration(t *testing.T) {
+	bubble(t, func(c *cluster) {
+		p, id := c.node(1), c.idleLease(3600)
+		time.Sleep(idleTime)
+		c.wantRegistered(id)
+		p.hang(c.tb, id, "b/x")
+		p.deleteKey(c.tb, "b/x")
+		time.Sleep(time.Minute - idleTime)
+		c.wantRegistered(id, shardB)
+		time.Sleep(2 * idleTime)
+		c.wantRegistered(id)
+		c.wantRevokedWhole(id)
+	})
+}
+
 func TestAttachmentDuringARoundKeepsItsRegistration(t *testing.T) {
 	for name, run := range map[string]struct {
 		shard uint64
