@@ -3,7 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
+	"slices"
+	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -41,6 +44,45 @@ func (o options) locker(ctx context.Context, i int, c *clientv3.Client, name str
 	}
 	return lock(name), nil
 }
+
+// scatteredNames is the number of locks that a client of -scatter chooses from, evenly spread over the keyspace.
+const scatteredNames = 32
+
+// scatters reports whether -scatter applies: the protocol has sessions, which are not tied to one shard.
+func (o options) scatters() bool {
+	return o.scatter && slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)
+}
+
+// ownLocker returns a handle of the lock that only client i uses, or with -scatter of several such locks.
+func (o options) ownLocker(ctx context.Context, i int, c *clientv3.Client, name func(int, string) string) (locker, error) {
+	if !o.scatters() {
+		return o.locker(ctx, i, c, name(i, strconv.Itoa(i)))
+	}
+	lock, err := o.session(ctx, i, c, ttl)
+	if err != nil {
+		return nil, err
+	}
+	s := new(scattered)
+	for j := range s.locks {
+		s.locks[j] = lock(name(apart(i, j, scatteredNames), strconv.Itoa(i)))
+	}
+	return s, nil
+}
+
+// scattered takes a random one of a session's locks in each cycle, like a service that locks orders or users.
+type scattered struct {
+	locks [scatteredNames]locker
+	held  locker
+}
+
+// Lock chooses a lock and acquires it.
+func (s *scattered) Lock(ctx context.Context) error {
+	s.held = s.locks[rand.N(len(s.locks))]
+	return s.held.Lock(ctx)
+}
+
+// Unlock releases the chosen lock.
+func (s *scattered) Unlock(ctx context.Context) error { return s.held.Unlock(ctx) }
 
 // endpoint is the server that a client uses where it has a connection of its own.
 func (o options) endpoint(i int) string { return o.endpoints[i%len(o.endpoints)] }

@@ -18,7 +18,7 @@ func lock(ctx context.Context, o options, conns []*clientv3.Client) (work, error
 		return nil, err
 	}
 	lockers, err := forEach(ctx, o, conns, func(i int, c *clientv3.Client) (locker, error) {
-		return o.locker(ctx, i, c, name(i, strconv.Itoa(i)))
+		return o.ownLocker(ctx, i, c, name)
 	})
 	if err != nil {
 		return nil, err

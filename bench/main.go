@@ -14,7 +14,8 @@
 //	range      each client reads all of -keys keys in one range, or -limit of them, or
 //	           with -past as they were before each was written anew
 //	lock       each client locks and unlocks a lock of its own, with -every at a fixed rate;
-//	           with -rates in an open loop at each of these total rates
+//	           with -rates in an open loop at each of these total rates; with -scatter
+//	           it chooses among 32 locks of its own, all over the keyspace
 //	handoff    the clients take turns at -locks locks; an operation is one hand-off,
 //	           its time from the call of Unlock to the return of the next holder's Lock
 //	waiters    all clients but one wait for a lock; then it passes through them, once
@@ -78,6 +79,7 @@ type options struct {
 	among     int
 	limit     int64
 	past      bool
+	scatter   bool
 	every     time.Duration
 	duration  time.Duration
 	warmup    time.Duration
@@ -108,6 +110,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.IntVar(&o.among, "among", 0, "`number` of writes of a client of which one is a transaction, 0 for none")
 	f.Int64Var(&o.limit, "limit", 0, "`number` of keys that a range asks for, 0 for all")
 	f.BoolVar(&o.past, "past", false, "read at a past revision")
+	f.BoolVar(&o.scatter, "scatter", false, "in -work lock, take each lock of a session in a random part of the keyspace; ignored if -store has no such sessions")
 	f.DurationVar(&o.every, "every", 0, "`time` between watched writes, or between a client's lock cycles; 0 for no pause")
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long to measure")
 	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before")
@@ -137,6 +140,9 @@ func parse(args []string, out io.Writer) (options, error) {
 	}
 	if (o.p99 > 0 || o.rates != nil) && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
 		return o, errors.New("-rates and -p99 need -work lock, and -store etcd, http, grpc or client")
+	}
+	if o.scatter && (o.work != "lock" || o.p99 > 0 || o.rates != nil) {
+		return o, errors.New("-scatter needs -work lock, without -rates and -p99")
 	}
 	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
 		return o, errors.New("clients, conns, keys, batch, locks, over and for must be positive")

@@ -70,6 +70,12 @@ func (f figure) locks() bool {
 	return f.api == "" && len(f.work) > 1 && (f.work[1] == "lock" || f.work[1] == "handoff")
 }
 
+// scatters reports whether the figure's sessions scatter their locks. That applies to lock cycles if any column has several
+// shards: a session that repeats one lock would hide the cost of registering its lease on other shards.
+func (f figure) scatters() bool {
+	return len(f.work) > 1 && f.work[1] == "lock" && slices.Max(f.shards) > 1
+}
+
 // work returns the flags of bench for a kind of work.
 func work(name string, clients int, flags ...string) []string {
 	return append([]string{"-work", name, "-clients", strconv.Itoa(clients)}, flags...)

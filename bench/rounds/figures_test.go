@@ -146,3 +146,15 @@ func TestServersWithTheLockAPIUseIt(t *testing.T) {
 		t.Errorf("stores are %v", got)
 	}
 }
+
+func TestShardedLockFiguresScatter(t *testing.T) {
+	for key, want := range map[string]bool{"shards-lock-512": true, "stream-2048": true, "stream-1": false, "handoff-64": false, "put-512": false} {
+		groups, err := choose(figures, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if args := (running{}).args(groups[0].figures[0], 1, 1); slices.Contains(args, "-scatter") != want {
+			t.Errorf("%s has the arguments %q", key, args)
+		}
+	}
+}

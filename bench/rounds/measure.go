@@ -88,7 +88,7 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			add(f, s, failed)
 			continue
 		}
-		s, failed := b.figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
+		s, failed := b.warmedFor(f, v).figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
 		if failed == nil && f.checked {
 			failed = r.checkLoad(ctx, g.settings, v.shards)
 		}
@@ -101,6 +101,17 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 		samples[0].Failed = err.Error()
 	}
 	return samples
+}
+
+// registrationWarmup is the time after which sessions with scattered locks are registered on all shards and stay so.
+const registrationWarmup = 10 * time.Second
+
+// warmedFor returns the settings with the warm-up that a figure needs on a variant.
+func (b bench) warmedFor(f figure, v variant) bench {
+	if f.scatters() && v.shards > 1 {
+		b.warmup = max(b.warmup, registrationWarmup)
+	}
+	return b
 }
 
 // figure measures one figure. The file names of its CPU profiles begin with name.
@@ -142,10 +153,14 @@ func (b bench) figure(ctx context.Context, r running, f figure, name string) (s 
 
 // args returns the arguments of bench for a figure.
 func (r running) args(f figure, length, warmup time.Duration) []string {
-	return slices.Concat([]string{
+	args := slices.Concat([]string{
 		"-store", r.storeFor(f), "-endpoints", strings.Join(r.endpoints, ","), "-conns", strconv.Itoa(connections * len(r.nodes)),
 		"-for", length.String(), "-warmup", warmup.String(),
 	}, r.flags, f.work)
+	if f.scatters() {
+		args = append(args, "-scatter")
+	}
+	return args
 }
 
 // storeFor returns the protocol by which a figure takes locks of these servers.
