@@ -92,8 +92,8 @@ type Call struct {
 
 // Value returns the value of the entry's key.
 func (e *Entry) Value() []byte {
-	var buf [256]byte
-	return append([]byte(nil), e.appendJSON(append(buf[:0], Mark...))...)
+	text, _ := json.Marshal(e) // cannot fail: an entry has only strings, integers and booleans
+	return append([]byte(Mark), text...)
 }
 
 // EntryOf returns what a key's value says of its place. One that this package has not
@@ -102,9 +102,6 @@ func EntryOf(kv *mvccpb.KeyValue) Entry {
 	text, ok := bytes.CutPrefix(kv.Value, []byte(Mark))
 	if !ok {
 		return Entry{Mode: Exclusive}
-	}
-	if e, ok := parseEntry(text); ok {
-		return e
 	}
 	var e Entry
 	if json.Unmarshal(text, &e) != nil {
