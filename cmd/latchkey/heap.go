@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"log/slog"
 	"math"
 	"os"
@@ -61,12 +62,14 @@ type heapReading struct {
 	live uint64
 	// scanned is the part of the heap with pointers. It includes new garbage, so it is valid only just after a collection.
 	scanned uint64
+	// allocated is the total since the process started.
+	allocated uint64
 }
 
 func readHeap() heapReading {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}
+	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(s)
-	return heapReading{live: s[0].Value.Uint64(), scanned: s[1].Value.Uint64()}
+	return heapReading{live: s[0].Value.Uint64(), scanned: s[1].Value.Uint64(), allocated: s[2].Value.Uint64()}
 }
 
 // percent returns by how much a heap may grow of which so many bytes live, in hundredths
@@ -106,8 +109,8 @@ func limitHeap(container memlimit.Provider, log *slog.Logger) {
 const startupPercent = 25
 
 // manageHeap configures the collector for startup and returns the function that switches it to
-// serving. GOGC takes precedence. memory, unless 0, replaces the container's limit.
-func manageHeap(memory int64, log *slog.Logger) (started func()) {
+// serving, until ctx ends. GOGC takes precedence. memory, unless 0, replaces the container's limit.
+func manageHeap(ctx context.Context, memory int64, log *slog.Logger) (started func()) {
 	limit := memlimit.Provider(memlimit.FromCgroup)
 	if memory > 0 {
 		limit = memlimit.Limit(uint64(memory))
@@ -121,5 +124,6 @@ func manageHeap(memory int64, log *slog.Logger) (started func()) {
 		debug.FreeOSMemory() // an idle node would keep the garbage of startup for minutes
 		p := &pacer{setPercent: debug.SetGCPercent}
 		p.follow()
+		go trimAfterLoads(ctx, readHeap, debug.FreeOSMemory)
 	}
 }

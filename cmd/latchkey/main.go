@@ -138,7 +138,7 @@ func serve(c *config.Config, exact error, stdout, stderr io.Writer) int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	started := manageHeap(c.Budgets.Memory, log)
+	started := manageHeap(ctx, c.Budgets.Memory, log)
 	n, err := node.Start(node.Options{
 		Config: c, Log: log, Stop: ctx.Done(),
 		// Without its disk the node can neither hand anything over nor answer.
