@@ -41,7 +41,7 @@ func (r *Router) ShardOfLease(id int64) uint64 {
 
 // ShardOfKey returns the shard that owns a key in this node's map, or 0 if none does.
 func (r *Router) ShardOfKey(key []byte) uint64 {
-	d, err := r.routes().span(keys.Point(key))
+	d, err := r.routes().key(key)
 	if err != nil {
 		return 0
 	}

@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/shard"
@@ -33,7 +32,7 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 }
 
 func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
-	d, err := r.span(keys.Point(key))
+	d, err := r.key(key)
 	if err != nil || d.replica() == nil || id == contract.NoLease {
 		return 0, nil, err
 	}

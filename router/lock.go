@@ -79,13 +79,15 @@ func (r *routing) lockShard(c *lockcmd.Command) (dataShard, error) {
 	if d := r.sole(); d != nil {
 		return d, nil
 	}
-	reads, writes := c.Spans()
-	d, err := r.span(reads[0])
+	d, err := r.key(c.GetKey())
+	if err == nil && c.GetCheck() != nil {
+		d, err = r.span(c.Queue())
+	}
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range writes {
-		if owner, _ := r.span(s); owner != d {
+	for _, op := range c.GetOps() {
+		if owner, _ := r.key(op.GetKey()); owner != d {
 			return nil, ErrSeveralShards
 		}
 	}
@@ -103,7 +105,7 @@ const minLeasePositions = 1 << 48
 
 // LeaseNear returns a random lease ID for a lock, preferably one that the shard of key owns.
 func (r *Router) LeaseNear(key []byte) int64 {
-	if d, err := r.routes().span(keys.Point(key)); err == nil {
+	if d, err := r.routes().key(key); err == nil {
 		for _, s := range d.Shape().Owned {
 			if start, end, ok := keys.LeaseRange(s); ok && end-start >= minLeasePositions {
 				return lockcmd.DrawLease(start, end)

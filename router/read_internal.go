@@ -142,8 +142,7 @@ func (r *routing) peekOnce(ctx context.Context, q readRequest, least int64) (*pb
 
 // Divided reports whether the keys of a range lie on several shards.
 func (r *Router) Divided(key, end []byte) bool {
-	at := keys.Positions(keys.FromRange(key, end))
 	rt := r.routes()
-	_, err := rt.only(rt.pieces.Locate(at.Start, at.End))
+	_, err := rt.only(rt.locate(keys.FromRange(key, end)))
 	return errors.Is(err, ErrSeveralShards)
 }

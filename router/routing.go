@@ -1,11 +1,8 @@
 package router
 
 import (
-	"errors"
-	"fmt"
 	"sync/atomic"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -115,52 +112,3 @@ func (r *Router) replaced(d dataShard) bool {
 	rt := r.routes()
 	return rt.shards[d.ShardID()] != d && rt.direct.shards[d.ShardID()] != d
 }
-
-// span returns the shard that owns all keys of s, or ErrSeveralShards. An empty span goes to the owner of its start key.
-func (r *routing) span(s keys.Span) (dataShard, error) {
-	if d := r.sole(); d != nil {
-		return d, nil
-	}
-	if s.Empty() {
-		s = keys.Point(s.Start)
-	}
-	at := keys.Positions(s)
-	d, err := r.only(r.pieces.Locate(at.Start, at.End))
-	if errors.Is(err, ErrSeveralShards) {
-		err = r.crossShardError(s, s)
-	}
-	return d, err
-}
-
-// lease returns the owning shard of a lease.
-func (r *routing) lease(id int64) (dataShard, error) {
-	at := keys.LeasePositions(id)
-	return r.only(r.pieces.Locate(at.Start, at.End))
-}
-
-func (r *routing) only(pieces []shardmap.Piece) (dataShard, error) {
-	if len(pieces) == 0 {
-		return nil, errUnplaced
-	}
-	for _, p := range pieces[1:] {
-		if p.Shard != pieces[0].Shard {
-			return nil, ErrSeveralShards
-		}
-	}
-	d := r.shards[pieces[0].Shard]
-	if d == nil {
-		return nil, fmt.Errorf("%w: shard %d", errUnplaced, pieces[0].Shard)
-	}
-	return d, nil
-}
-
-// sole returns the shard of an unsplit keyspace, or nil.
-func (r *routing) sole() dataShard {
-	if len(r.pieces) != 1 {
-		return nil
-	}
-	return r.shards[r.pieces[0].Shard]
-}
-
-// whole returns the shard that owns the whole keyspace.
-func (r *routing) whole() (dataShard, error) { return r.only(r.pieces) }

@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -42,7 +41,7 @@ func (r *routing) lacksSpace(request proto.Message, quota contract.Quota) (lacks
 		return false
 	}
 	check := func(d dataShard, err error) { lacks = lacks || err == nil && r.outOfSpace(d) }
-	mvcc.EachPut(contract.AsTxn(request), func(put *pb.PutRequest) { check(r.span(keys.Point(put.Key))) })
+	mvcc.EachPut(contract.AsTxn(request), func(put *pb.PutRequest) { check(r.key(put.Key)) })
 	if c, ok := request.(*lockcmd.Command); ok {
 		for _, l := range c.GetGrants() {
 			check(r.lease(l.GetId()))

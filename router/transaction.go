@@ -230,7 +230,7 @@ func (r *routing) newClientTxn(req *pb.TxnRequest) (*clientTxn, error) {
 			return
 		}
 		var d dataShard
-		if d, failed = r.span(keys.Point(put.Key)); failed != nil {
+		if d, failed = r.key(put.Key); failed != nil {
 			return
 		}
 		at := t.participant(d)

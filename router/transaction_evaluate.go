@@ -323,7 +323,7 @@ func (e *evaluator) put(op *pb.RequestOp, req *pb.PutRequest) (*pb.PutResponse, 
 	var d dataShard
 	if e.shares != nil {
 		var err error
-		if d, err = e.view.r.span(keys.Point(req.Key)); err != nil {
+		if d, err = e.view.r.key(req.Key); err != nil {
 			return nil, err
 		}
 	}

@@ -65,8 +65,7 @@ type freshness struct {
 
 // parts splits a span at shard boundaries.
 func (r *routing) parts(s keys.Span) ([]part, error) {
-	positions := keys.Positions(s)
-	pieces := r.pieces.Locate(positions.Start, positions.End)
+	pieces := r.locate(s)
 	if len(pieces) == 0 {
 		return nil, errUnplaced
 	}

@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -38,7 +37,7 @@ func (a access) command(kind shard.Kind, req proto.Message, leases ...int64) com
 
 // BatchShard returns the shard of key, and whether writes to it can be grouped, which needs a local replica.
 func (b backend) BatchShard(key []byte) (uint64, bool) {
-	d, err := b.routes().span(keys.Point(key))
+	d, err := b.routes().key(key)
 	if err != nil || d.replica() == nil || !b.system.State().CommandsLocks() {
 		return 0, false
 	}
@@ -92,7 +91,8 @@ func (r *routing) route(ctx context.Context, b contract.Batch) []command {
 			// only after the rest of the batch.
 			w.Err = contract.ForLease
 		}
-		if c.write = w; !w.Done() {
+		if !w.Done() {
+			c.write = w
 			commands = append(commands, c)
 		}
 	}

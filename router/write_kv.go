@@ -23,7 +23,7 @@ func (r *routing) routePut(a access, req *pb.PutRequest) (c command, err error) 
 		leases = []int64{req.Lease}
 	}
 	c = a.command(shard.KindPut, req, leases...)
-	c.shard, err = r.span(keys.Point(req.Key))
+	c.shard, err = r.key(req.Key)
 	return c, cmp.Or(err, a.users.Put(a.id, req))
 }
 
@@ -95,7 +95,7 @@ func (r *routing) txnShard(req *pb.TxnRequest) (d dataShard, err error) {
 		return err == nil
 	})
 	if d == nil && err == nil {
-		return r.span(keys.Point([]byte{0}))
+		return r.key([]byte{0})
 	}
 	return d, err
 }

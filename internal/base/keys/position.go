@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
 )
@@ -17,6 +18,17 @@ func Position(key []byte) []byte {
 	return append(append(make([]byte, 0, 1+len(key)), keySection), key...)
 }
 
+// ComparePosition is bytes.Compare(position, Position(key)), without an allocation.
+func ComparePosition(position, key []byte) int {
+	switch {
+	case len(position) == 0 || position[0] < keySection:
+		return -1
+	case position[0] > keySection:
+		return 1
+	}
+	return bytes.Compare(position[1:], key)
+}
+
 // EndPosition returns the position behind the users' keys below end; an empty
 // end stands for all keys.
 func EndPosition(end []byte) []byte {
@@ -29,7 +41,7 @@ func EndPosition(end []byte) []byte {
 // LeasePosition returns the position of a lease. Ids are mixed so that those
 // that clients choose spread over the section.
 func LeasePosition(id int64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{leaseSection}, mix(uint64(id)))
+	return LeasePositions(id).Start
 }
 
 // mix is a bijection on 64 bits whose every output bit depends on every input
@@ -58,8 +70,20 @@ func FillPositions(dst *Span, s Span) {
 
 // LeasePositions returns the span of the position of one lease.
 func LeasePositions(id int64) Span {
-	at := LeasePosition(id)
-	return Span{Start: at, End: Next(at)}
+	end := leaseEnd(id)
+	return Span{Start: end[:leasePositionLen:leasePositionLen], End: end[:]}
+}
+
+// leasePositionLen is the length of a lease's position.
+const leasePositionLen = 9
+
+// leaseEnd returns Next(LeasePosition(id)). It is not inlined, so that LeasePositions is, and the array can stay on its caller's stack.
+//
+//go:noinline
+func leaseEnd(id int64) (end [leasePositionLen + 1]byte) {
+	end[0] = leaseSection
+	binary.BigEndian.PutUint64(end[1:], mix(uint64(id)))
+	return end
 }
 
 // LeaseSection returns the span of all leases' positions, cut into n parts of equal

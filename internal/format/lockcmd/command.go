@@ -60,10 +60,7 @@ func (c *Command) Txn() *pb.TxnRequest {
 // Writes returns the command's ops as operations of a transaction.
 func (c *Command) Writes() []*pb.RequestOp { return new(writes).of(c.GetOps()) }
 
-// Spans returns the keys that the command reads and writes.
-func (c *Command) Spans() (reads, writes []keys.Span) { return c.AppendSpans(nil, nil) }
-
-// AppendSpans is Spans, but appends to lists that the caller can reuse.
+// AppendSpans appends the keys that the command reads and writes to lists that the caller can reuse.
 func (c *Command) AppendSpans(reads, writes []keys.Span) (_, _ []keys.Span) {
 	for _, op := range c.GetOps() {
 		writes = append(writes, keys.Point(op.GetKey()))
