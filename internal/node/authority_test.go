@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
@@ -33,7 +34,7 @@ func TestAuthorityRotation(t *testing.T) {
 	})
 	c.start(c.machines...)
 	connect := func(dialing func() (*tls.Config, error), to *machine) error {
-		cfg := peer.Config{Secret: []byte(peerSecret("secret", "")), TLS: dialing, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
+		cfg := peer.Config{Secret: []byte(identity.PeerSecret("secret", "")), TLS: dialing, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
 		_, err := peer.Probe(t.Context(), cfg, []string{"https://" + to.peers}, peer.NoCluster)
 		return err
 	}

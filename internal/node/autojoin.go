@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -33,7 +34,7 @@ func (n *Node) discover(ctx context.Context, o *Options) error {
 	c, id := o.Config, n.dir.Identity()
 	ask := n.newJoiner(o, id.JoinInstance(), n.peerTLS)
 	ask.request.Name = c.Name
-	admitted, err := n.guard.Discover(ctx, listedPeers(c), n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
+	admitted, err := n.guard.Discover(ctx, identity.ListedPeers(c), n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
 		a, err := ask.member(ctx, m.PeerURLs)
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 )
 
 var (
@@ -132,7 +133,7 @@ func checkAlone(id datadir.Identity, token string) error {
 	if len(id.Restore.Plan.Omitted(id.NodeID)) > 0 {
 		return errors.New("it holds only some shards; restore the others too, or restore this one again with --replication-factor=0")
 	}
-	if !slices.ContainsFunc(joinCredentials(token), func(c credential) bool { return c.secret == id.JoinSecret }) {
+	if !slices.ContainsFunc(identity.JoinCredentials(token), func(c identity.Credential) bool { return c.Secret == id.JoinSecret }) {
 		return errors.New("it was restored with another token; restore it again with --initial-cluster-token-file")
 	}
 	return nil

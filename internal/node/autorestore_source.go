@@ -92,7 +92,7 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 	if err != nil {
 		return id, err
 	}
-	write, identity, err := prepareRestore(s.config, save, of, salt)
+	write, identify, err := prepareRestore(s.config, save, of, salt)
 	if err != nil {
 		return id, err
 	}
@@ -100,7 +100,7 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 	if err != nil {
 		return id, fmt.Errorf("%s: %w", plan.Backup, err)
 	}
-	return identity(sum), nil
+	return identify(sum), nil
 }
 
 // copy writes a verified backup to w, and warns of leases that outlast the grace period.

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
@@ -24,15 +25,15 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	id := n.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
 	// A restart need not pass the token, so the default counts only if the directory has it too.
-	if peerSecret(c.ClusterToken, "") == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
-		for _, given := range joinCredentials(c.ClusterToken) {
-			if given.secret != secrets[0] {
-				secrets = append(secrets, given.secret)
+	if identity.PeerSecret(c.ClusterToken, "") == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
+		for _, given := range identity.JoinCredentials(c.ClusterToken) {
+			if given.Secret != secrets[0] {
+				secrets = append(secrets, given.Secret)
 			}
 		}
 	}
 	// A restored directory has its own members, and the flags may list more.
-	others := slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool {
+	others := slices.DeleteFunc(identity.FirstNodes(c), func(m datadir.Member) bool {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
 		return m.Name == c.Name || slices.ContainsFunc(n.member.Roster.First(), same)
 	})

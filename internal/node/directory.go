@@ -5,16 +5,11 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
-
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
-
-// defaultLogShards is the number of workers that write the Raft log of a new directory. A single worker lets all
-// shards share each fsync.
-const defaultLogShards = 1
 
 func (n *Node) openDir(ctx context.Context, o *Options) error {
 	self, ok := o.Config.InitialCluster[o.Config.Name]
@@ -32,28 +27,12 @@ func (n *Node) openDir(ctx context.Context, o *Options) error {
 	var err error
 	n.dir, err = datadir.Open(datadir.Config{
 		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards), Repair: repair,
-		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: newIdentity(o.Config, self, ""),
+		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: identity.New(o.Config, self, ""),
 	})
 	if err == nil {
 		n.watchLateRepair(ctx)
 	}
 	return err
-}
-
-// newIdentity is that of a node that is made now, in a cluster that its token, and salt where it is restored, keep apart from
-// others.
-func newIdentity(c *config.Config, self types.URLs, salt string) datadir.Identity {
-	return datadir.Identity{
-		NodeID:       memberID(sortedURLs(self), c.ClusterToken),
-		DeploymentID: deploymentID(c.ClusterToken, salt),
-		PeerSecret:   peerSecret(c.ClusterToken, salt),
-		JoinSecret:   joinSecret(c.ClusterToken, salt),
-		Salt:         salt,
-		Nodes:        firstNodes(c),
-		LogShards:    defaultLogShards,
-
-		ChecksAddresses: true,
-	}
 }
 
 // migrate converts a data directory of format 1. See datadir.Migration.
@@ -64,7 +43,7 @@ func (n *Node) migrate(id *datadir.Identity, from, to string) error {
 			return err
 		}
 	}
-	id.PeerSecret = migratedSecret(id.DeploymentID)
+	id.PeerSecret = identity.MigratedSecret(id.DeploymentID)
 	return nil
 }
 

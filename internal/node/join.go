@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -83,7 +84,7 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 	}
 	said := ""
 	for {
-		for _, m := range firstNodes(c) {
+		for _, m := range identity.FirstNodes(c) {
 			if slices.Equal(m.PeerURLs, ask.request.PeerURLs) {
 				continue
 			}
@@ -129,8 +130,8 @@ type joiner struct {
 // newJoiner returns the joiner of a data directory's instance.
 func (n *Node) newJoiner(o *Options, instance string, secure ports.PeerTLS) *joiner {
 	c := o.Config
-	j := peer.Joining{PeerURLs: sortedURLs(c.InitialCluster[c.Name]), Instance: instance, Version: system.Version}
-	for _, m := range firstNodes(c) {
+	j := peer.Joining{PeerURLs: identity.SortedURLs(c.InitialCluster[c.Name]), Instance: instance, Version: system.Version}
+	for _, m := range identity.FirstNodes(c) {
 		j.Members = append(j.Members, m.PeerURLs)
 	}
 	mesh := peer.Config{TLS: secure.Dialing, Log: n.log, Timeout: member.SilentElections * c.ElectionTimeout, MaxFrame: maxPeerFrame(c)}
@@ -141,10 +142,10 @@ func (n *Node) newJoiner(o *Options, instance string, secure ports.PeerTLS) *joi
 }
 
 // send sends the request with each credential that the node has, until one fits.
-func (j *joiner) send(ctx context.Context, urls []string) (told []byte, used credential, err error) {
-	for _, used = range joinCredentials(j.token) {
+func (j *joiner) send(ctx context.Context, urls []string) (told []byte, used identity.Credential, err error) {
+	for _, used = range identity.JoinCredentials(j.token) {
 		mesh := j.mesh
-		mesh.Secret = []byte(used.secret)
+		mesh.Secret = []byte(used.Secret)
 		if told, err = peer.Join(ctx, mesh, urls, j.request); !wrongSecret(err) {
 			break
 		}
@@ -155,9 +156,9 @@ func (j *joiner) send(ctx context.Context, urls []string) (told []byte, used cre
 // member asks the member at urls to admit the node.
 func (j *joiner) member(ctx context.Context, urls []string) (admission, error) {
 	told, used, err := j.send(ctx, urls)
-	a := admission{token: used.token}
-	if used.migrated {
-		a.PeerSecret = used.secret
+	a := admission{token: used.Token}
+	if used.Migrated {
+		a.PeerSecret = used.Secret
 	}
 	if wrongSecret(err) && j.guest != nil {
 		told, err = j.guest.Join(ctx, urls)
@@ -167,7 +168,7 @@ func (j *joiner) member(ctx context.Context, urls []string) (admission, error) {
 	}
 	if err == nil && a.Keyring != nil {
 		var k datadir.Keyring
-		k, err = keyring.Unseal(used.secret, a.Keyring)
+		k, err = keyring.Unseal(used.Secret, a.Keyring)
 		a.setKeyring(k)
 	}
 	return a, decodeRefusal(err)
@@ -202,9 +203,9 @@ func wrongSecret(err error) bool {
 func (a *admission) identity() datadir.Identity {
 	return datadir.Identity{
 		NodeID: a.Node, Replica: a.Replica, DeploymentID: a.Deployment,
-		PeerSecret: cmp.Or(a.PeerSecret, peerSecret(a.token, a.Salt)),
-		JoinSecret: cmp.Or(a.JoinSecret, joinSecret(a.token, a.Salt)), Salt: a.Salt, TokenChanges: a.TokenChanges,
-		Nodes: a.Nodes, LogShards: defaultLogShards, ChecksAddresses: a.ChecksAddresses,
+		PeerSecret: cmp.Or(a.PeerSecret, identity.PeerSecret(a.token, a.Salt)),
+		JoinSecret: cmp.Or(a.JoinSecret, identity.JoinSecret(a.token, a.Salt)), Salt: a.Salt, TokenChanges: a.TokenChanges,
+		Nodes: a.Nodes, LogShards: identity.DefaultLogShards, ChecksAddresses: a.ChecksAddresses,
 	}
 }
 
@@ -222,7 +223,7 @@ func (n *Node) admitNew(ctx context.Context, j peer.Joining) ([]byte, error) {
 		return nil, errInPlan
 	}
 	if (j.Name != "" || j.Repair != nil) && j.GuestKey == nil {
-		j.Public = publicSecret(j.Proved)
+		j.Public = identity.PublicSecret(j.Proved)
 		state, err := n.member.Service(true).Admit(ctx, j)
 		if errors.Is(err, raft.ErrTimeout) {
 			return nil, errNoQuorum

@@ -1,12 +1,12 @@
 package node
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
 
@@ -22,7 +22,7 @@ func (n *Node) openKeyring(o *Options) error {
 
 // sayPublicToken warns if the configured token is a secret one, but the cluster's is not.
 func (n *Node) sayPublicToken(c *config.Config, k keyring.Config) {
-	if k.Offer == nil && !publicToken(c.ClusterToken) && n.keyring.Mismatch() != nil && publicSecret(k.Stored.Current.Join) {
+	if k.Offer == nil && !identity.PublicToken(c.ClusterToken) && n.keyring.Mismatch() != nil && identity.PublicSecret(k.Stored.Current.Join) {
 		n.log.Warn("this cluster has the public default token; to replace it by --initial-cluster-token, " +
 			"restart each node with --change-cluster-token (see docs/security.md)")
 	}
@@ -31,22 +31,11 @@ func (n *Node) sayPublicToken(c *config.Config, k keyring.Config) {
 // keyringConfig derives the secrets of the configured token.
 func keyringConfig(c *config.Config, id datadir.Identity) keyring.Config {
 	k := keyring.Config{Node: id.NodeID, Stored: id.Keyring()}
-	for _, given := range joinCredentials(c.ClusterToken) {
-		k.Configured = append(k.Configured, given.secret)
+	for _, given := range identity.JoinCredentials(c.ClusterToken) {
+		k.Configured = append(k.Configured, given.Secret)
 	}
-	if token := strings.TrimRight(c.ClusterToken, "\n"); c.ChangeClusterToken && !publicToken(token) {
-		k.Offer = &datadir.Secret{Peer: peerSecret(token, id.Salt), Join: peerSecret(token, "")}
+	if token := strings.TrimRight(c.ClusterToken, "\n"); c.ChangeClusterToken && !identity.PublicToken(token) {
+		k.Offer = &datadir.Secret{Peer: identity.PeerSecret(token, id.Salt), Join: identity.PeerSecret(token, "")}
 	}
 	return k
-}
-
-var publicTokens = []string{config.DefaultClusterToken, ""}
-
-func publicToken(token string) bool { return slices.Contains(publicTokens, token) }
-
-// publicSecret reports whether a join secret derives from a public token.
-func publicSecret(secret string) bool {
-	return slices.ContainsFunc(publicTokens, func(token string) bool {
-		return secret == peerSecret(token, "") || secret == migratedSecret(deploymentID(token, ""))
-	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
@@ -30,9 +31,9 @@ func (c *cluster) changeToken(token string, machines ...*machine) {
 func (m *machine) accepts(t *testing.T, token string) (joins, members bool) {
 	t.Helper()
 	urls := []string{"http://" + m.peers}
-	cfg := peer.Config{Secret: []byte(peerSecret(token, "")), Node: 1, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
+	cfg := peer.Config{Secret: []byte(identity.PeerSecret(token, "")), Node: 1, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
 	_, probed := peer.Probe(t.Context(), cfg, urls, peer.NoCluster)
-	cfg.Secret = []byte(peerSecret(token, m.node.dir.Identity().Salt))
+	cfg.Secret = []byte(identity.PeerSecret(token, m.node.dir.Identity().Salt))
 	_, greeted := peer.Greet(t.Context(), cfg, urls, m.idOf())
 	return !wrongSecret(probed), !wrongSecret(greeted)
 }
@@ -161,7 +162,7 @@ func TestAutoRestoreAndATokenChange(t *testing.T) {
 }
 
 func TestTokensThatStartNoChange(t *testing.T) {
-	for _, current := range []string{peerSecret("secret", ""), peerSecret("secret\n", ""), migratedSecret(deploymentID("secret", ""))} {
+	for _, current := range []string{identity.PeerSecret("secret", ""), identity.PeerSecret("secret\n", ""), identity.MigratedSecret(identity.DeploymentID("secret", ""))} {
 		for token, keys := range map[string]int{"new": 2, "secret": 1, "secret\n": 1, "": 1, "\n": 1, config.DefaultClusterToken + "\n": 1} {
 			k := keyringConfig(&config.Config{ClusterToken: token, ChangeClusterToken: true}, datadir.Identity{PeerSecret: current})
 			k.Report = func(error) {}

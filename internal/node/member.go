@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -38,7 +39,7 @@ func (n *Node) newMember(o *Options) (err error) {
 	n.electionTimeout, n.space = c.ElectionTimeout, n.newBudget(o.StateFS)
 	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
 	n.member, err = member.New(member.Config{
-		Identity: n.dir.Identity, Name: c.Name, Zone: c.Zone, ClientURLs: sortedURLs(c.AdvertiseClientURLs), PeerURLs: sortedURLs(c.AdvertisePeerURLs),
+		Identity: n.dir.Identity, Name: c.Name, Zone: c.Zone, ClientURLs: identity.SortedURLs(c.AdvertiseClientURLs), PeerURLs: identity.SortedURLs(c.AdvertisePeerURLs),
 		Storage: raft.HostConfig{
 			DB: n.state, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
@@ -69,7 +70,7 @@ func (n *Node) openHosts(*Options) error {
 // openShards starts the node's replicas. It waits for a quorum until ctx ends.
 func (n *Node) openShards(ctx context.Context, o *Options) error {
 	sameID := func(a, b datadir.Member) bool { return a.ID == b.ID }
-	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), firstNodes(o.Config), sameID) {
+	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), identity.FirstNodes(o.Config), sameID) {
 		n.log.Info("the data directory decides the membership; ignoring --initial-cluster")
 	}
 	n.measureSpace(ctx)

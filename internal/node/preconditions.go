@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
@@ -33,7 +34,7 @@ func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
 	n.measureSettings(c)
 	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.keyring, len(n.cluster.State().Nodes)))
 	if n.auto {
-		list := precondition.NewList(firstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
+		list := precondition.NewList(identity.FirstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
 		watch(membersInterval, func(context.Context) precondition.Results {
 			state := n.cluster.State()
 			return precondition.Results{vitals.PeerList: list.Check(state), vitals.Admission: precondition.CheckAdmission(state, n.cluster.MemberID())}
@@ -87,7 +88,7 @@ func (n *Node) measureSettings(c *config.Config) {
 		export(setting, func() float64 { return metrics.OneIf(on) })
 	}
 	if c.Backup.AutoRestore {
-		listed := firstNodes(c)
+		listed := identity.FirstNodes(c)
 		export(vitals.Spelling, func() float64 { return float64(precondition.Spelling(c.ClusterToken, listed, n.cluster.State())) })
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -84,9 +85,9 @@ func (noFreeSpace) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func TestCheckToken(t *testing.T) {
 	for kind, id := range map[string]datadir.Identity{
-		"created":  {PeerSecret: peerSecret("secret", "")},
-		"restored": {PeerSecret: peerSecret("secret", "salt"), JoinSecret: joinSecret("secret", "salt")},
-		"migrated": {PeerSecret: migratedSecret(deploymentID("secret", ""))},
+		"created":  {PeerSecret: identity.PeerSecret("secret", "")},
+		"restored": {PeerSecret: identity.PeerSecret("secret", "salt"), JoinSecret: identity.JoinSecret("secret", "salt")},
+		"migrated": {PeerSecret: identity.MigratedSecret(identity.DeploymentID("secret", ""))},
 	} {
 		for c, want := range map[*config.Config]bool{
 			{ClusterState: config.AutoCluster, ClusterToken: "secret"}:                       true,

@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
-	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -76,17 +76,12 @@ func (n *Node) markingFatal(fatal func(error)) func(error) {
 	}
 }
 
-// listedPeers returns the other nodes of --initial-cluster.
-func listedPeers(c *config.Config) []datadir.Member {
-	return slices.DeleteFunc(firstNodes(c), func(m datadir.Member) bool { return m.Name == c.Name })
-}
-
 // checkRepairable checks the conditions of a repair that depend on this node alone.
 func (n *Node) checkRepairable(o *Options) error {
 	disk, _ := o.StateFS.GetDiskUsage(o.Config.DataDir) // an unknown size is 0
 	// The damaged data stays until the new replicas are complete, and a snapshot is on the disk twice while it loads.
 	switch needed := 2*n.repairs.StateBytes() + diskspace.Reserve(disk.TotalBytes, n.repairs.StateBytes()); {
-	case len(listedPeers(o.Config)) == 0:
+	case len(identity.ListedPeers(o.Config)) == 0:
 		return errRepairAlone
 	case n.repairs.Recent() >= datadir.MaxRepairs:
 		return errRepairLimit
@@ -145,7 +140,7 @@ func (n *Node) watchLateRepair(ctx context.Context) {
 func (n *Node) newRepairRequest(o *Options, secure ports.PeerTLS) *repair.Request {
 	c, common := o.Config, n.newJoiner(o, "", secure)
 	return &repair.Request{
-		Repairs: n.repairs, Name: c.Name, Peers: listedPeers(c), Log: n.log,
+		Repairs: n.repairs, Name: c.Name, Peers: identity.ListedPeers(c), Log: n.log,
 		Join: func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error) {
 			ask := *common
 			ask.request.Instance, ask.request.Repair = instance, r

@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -37,11 +38,11 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	if of.FromEtcd {
 		suffix = etcdMarker
 	}
-	write, identity, err := prepareRestore(c, save, of, suffix)
+	write, identify, err := prepareRestore(c, save, of, suffix)
 	if err != nil {
 		return err
 	}
-	return datadir.Make(fsys, c.DataDir, write, identity, func(dir *datadir.Dir) error {
+	return datadir.Make(fsys, c.DataDir, write, identify, func(dir *datadir.Dir) error {
 		return readBackup(fsys, dir, func(r io.Reader, size int64) error {
 			return tablesOf(fsys, dir).Write(r, size, stateOptions(fsys, pebbleLogger{log: slog.New(slog.DiscardHandler)}, 0))
 		})
@@ -50,7 +51,7 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 
 // prepareRestore returns the arguments of datadir.Make. The identity's salt ends in suffix.
 func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Restore, suffix string) (
-	write func(io.Writer) error, identity func(sum []byte) datadir.Identity, err error,
+	write func(io.Writer) error, identify func(sum []byte) datadir.Identity, err error,
 ) {
 	self, ok := c.InitialCluster[c.Name]
 	if !ok {
@@ -58,7 +59,7 @@ func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 	}
 	if factor := of.Plan.Placement.Factor; factor != 0 {
 		var nodes []system.NodeRecord
-		for _, m := range firstNodes(c) {
+		for _, m := range identity.FirstNodes(c) {
 			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
 		}
 		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
@@ -67,7 +68,7 @@ func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 	}
 	var wholeSum []byte
 	write = save
-	if omitted := of.Plan.Omitted(memberID(sortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
+	if omitted := of.Plan.Omitted(identity.MemberID(identity.SortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
 		write = func(w io.Writer) (err error) {
 			wholeSum, err = restore.WriteShare(w, save, restore.Options{Splits: of.Splits, Omitted: omitted})
 			return err
@@ -86,7 +87,7 @@ func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 		if wholeSum != nil {
 			sum = wholeSum
 		}
-		id := newIdentity(c, self, fmt.Sprintf("\x00restored %x %s%s", sum, how, suffix))
+		id := identity.New(c, self, fmt.Sprintf("\x00restored %x %s%s", sum, how, suffix))
 		id.Restore = &of
 		return id
 	}, nil

@@ -223,9 +223,9 @@ func TestRestoredStarts(t *testing.T) {
 		t.Errorf("restored a damaged backup: %v", err)
 	}
 	// Release 1.1 leaves the check to the first start.
-	write, identity, err := prepareRestore(parsed(t), copyOf(file), datadir.Restore{}, "")
+	write, identify, err := prepareRestore(parsed(t), copyOf(file), datadir.Restore{}, "")
 	check(t, err)
-	check(t, datadir.Make(state, "/latchkey", write, identity))
+	check(t, datadir.Make(state, "/latchkey", write, identify))
 	refused(backup.ErrDamaged)
 	refused(backup.ErrDamaged)
 	check(t, state.Remove("/latchkey/node.json"))

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
@@ -107,7 +108,7 @@ func TestSecurityPage(t *testing.T) {
 		}
 	}
 	until(t, "the expired certificate in the log", func() bool { return g.log.contains("certificate has expired") })
-	for _, secret := range []string{clusterToken, peerSecret(clusterToken, ""), "root-password", "ann-password"} {
+	for _, secret := range []string{clusterToken, identity.PeerSecret(clusterToken, ""), "root-password", "ann-password"} {
 		if g.log.contains(secret) {
 			t.Errorf("the log shows %s", secret)
 		}
@@ -167,7 +168,7 @@ func (g *guarded) checkRootCalls() {
 func (g *guarded) checkAnonymousPages() {
 	for _, path := range []string{"/health", "/livez", "/readyz", "/version", "/metrics", "/debug/vars"} {
 		status, text := g.request(nil, "http://"+g.plain+path, "")
-		if status != http.StatusOK || strings.Contains(text, clusterToken) || strings.Contains(text, peerSecret(clusterToken, "")) {
+		if status != http.StatusOK || strings.Contains(text, clusterToken) || strings.Contains(text, identity.PeerSecret(clusterToken, "")) {
 			g.t.Errorf("%s: %d %s", path, status, text)
 		}
 	}
@@ -213,7 +214,7 @@ func TestRestoreReplacesTheToken(t *testing.T) {
 		t.Fatalf("a join with the leaked token: %v", err)
 	}
 	check(t, m.launch(nil, "--initial-cluster-token", "replacement"))
-	if id := first.node.dir.Identity(); !id.ChecksAddresses || id.PeerSecret == peerSecret("leaked", id.Salt) {
+	if id := first.node.dir.Identity(); !id.ChecksAddresses || id.PeerSecret == identity.PeerSecret("leaked", id.Salt) {
 		t.Errorf("the restored identity: %+v", id)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 )
 
 // The chart's restore Job drops the token's trailing newline, and the pods' variable keeps it.
@@ -65,7 +67,7 @@ func TestOtherSpellingOfTheTokenCreatesNoSecondCluster(t *testing.T) {
 // Earlier releases hash the token as it is given, and must be able to form and join the same cluster.
 func TestNewClusterKeepsTheSpellingOfItsToken(t *testing.T) {
 	c := parsed(t, secretToken+"\n")
-	if id := newIdentity(c, c.InitialCluster[c.Name], ""); id.PeerSecret != peerSecret("secret\n", "") || id.PeerSecret == peerSecret("secret", "") {
+	if id := identity.New(c, c.InitialCluster[c.Name], ""); id.PeerSecret != identity.PeerSecret("secret\n", "") || id.PeerSecret == identity.PeerSecret("secret", "") {
 		t.Error("the peer secret does not depend on the newline")
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
 )
 
@@ -83,7 +84,7 @@ func (m *machine) plainConn(t *testing.T) *grpc.ClientConn {
 // named waits until the alarms on all nodes that run name one machine and nothing else.
 func (c *cluster) named(odd *machine) {
 	c.t.Helper()
-	want := []uint64{memberID([]string{"http://" + odd.peers}, "etcd-cluster")}
+	want := []uint64{identity.MemberID([]string{"http://" + odd.peers}, "etcd-cluster")}
 	for _, m := range c.machines {
 		if m.node != nil {
 			until(c.t, m.name+" to name "+odd.name, func() bool { return slices.Equal(m.corrupt(), want) })
