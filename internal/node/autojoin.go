@@ -33,13 +33,13 @@ func (n *Node) discovers() bool {
 func (n *Node) discover(ctx context.Context, o *Options) error {
 	c, id := o.Config, n.dir.Identity()
 	ask := n.newJoiner(o, id.JoinInstance(), n.peerTLS)
-	ask.request.Name = c.Name
+	ask.Request.Name = c.Name
 	admitted, err := n.guard.Discover(ctx, identity.ListedPeers(c), n.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
-		a, err := ask.member(ctx, m.PeerURLs)
+		id, err := ask.Join(ctx, m.PeerURLs)
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial
 		}
-		return a.identity(), err
+		return id, err
 	})
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/join"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/system"
@@ -104,7 +105,9 @@ func TestEmptyMajorityWaitsForTheSurvivor(t *testing.T) {
 	c.machines[1].wipe()
 	results, _ := c.waits("n2: ", c.machines[:2]...)
 	c.begin(c.machines[2])
-	until(t, "the reason", func() bool { return len(results) > 0 || c.machines[0].log.contains(errNoQuorum.Error()) })
+	until(t, "the reason", func() bool {
+		return len(results) > 0 || c.machines[0].log.contains("its cluster has no quorum; start the other members")
+	})
 	if len(results) > 0 {
 		t.Fatalf("a start ended with %v", <-results)
 	}
@@ -172,11 +175,10 @@ func TestAutoJoinNeedsConsentAndASecret(t *testing.T) {
 			check(t, m.launch(nil, test.created))
 			c.stop(m)
 			check(t, m.launch(nil, secretToken, test.restarted))
-			ask := joiner{
-				token: test.token, mesh: peer.Config{Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second},
-				request: peer.Joining{Name: "stranger", PeerURLs: []string{"http://127.0.0.1:0"}, Instance: "i", Version: system.Version, Certified: true},
-			}
-			if _, err := ask.member(t.Context(), []string{"http://" + m.peers}); err == nil || !strings.Contains(err.Error(), test.want) {
+			flags := &config.Config{ClusterToken: test.token, ElectionTimeout: 5 * time.Second}
+			ask := join.NewClient(join.Config{Flags: flags, Log: slog.New(slog.DiscardHandler)}, "i")
+			ask.Request = peer.Joining{Name: "stranger", PeerURLs: []string{"http://127.0.0.1:0"}, Instance: "i", Version: system.Version, Certified: true}
+			if _, err := ask.Join(t.Context(), []string{"http://" + m.peers}); err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, want %q", err, test.want)
 			}
 			if members := m.node.cluster.State().Nodes; len(members) != 1 {

@@ -20,14 +20,12 @@ import (
 var (
 	// errRestored ends a start after the directory has got another restored identity.
 	errRestored = errors.New("this node starts again with a restored backup")
-	errInPlan   = errors.New("this node is part of the automatic restore and must download the backup; to join instead, empty its data directory")
 )
 
 // newRestoration returns the node's agent for restores.
 func (n *Node) newRestoration(o *Options) *restoration.Agent {
 	id, aside := n.dir.Identity(), n.dir.HasAside()
 	ask := n.newJoiner(o, id.Instance, n.peerTLS)
-	ask.request.Status, ask.request.Members = true, nil // an earlier release rejects a request without members
 	return restoration.New(restoration.Config{
 		Identity: id, List: n.guard.List(), Name: o.Config.Name, Peers: n.guard.Peers(), Log: n.log,
 		Grace: max(o.Config.Backup.RestoreGrace, n.guard.ListenTime()),
@@ -39,7 +37,7 @@ func (n *Node) newRestoration(o *Options) *restoration.Agent {
 			return obstacle, calls
 		},
 		Ask: func(ctx context.Context, m datadir.Member) (s restoration.Status, err error) {
-			told, _, err := ask.send(ctx, m.PeerURLs)
+			told, err := ask.Status(ctx, m.PeerURLs)
 			if err == nil {
 				err = json.Unmarshal(told, &s)
 			}

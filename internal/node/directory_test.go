@@ -9,9 +9,6 @@ func TestLogShardsDefaultToOne(t *testing.T) {
 	if got := c.machines[0].node.dir.Identity().LogShards; got != 1 {
 		t.Errorf("a new directory has %d log shards, want 1", got)
 	}
-	if got := new(admission).identity().LogShards; got != 1 {
-		t.Errorf("a node that joins has %d log shards, want 1", got)
-	}
 }
 
 // Earlier releases created up to eight log shards by default.

@@ -35,7 +35,7 @@ func (m *machine) accepts(t *testing.T, token string) (joins, members bool) {
 	_, probed := peer.Probe(t.Context(), cfg, urls, peer.NoCluster)
 	cfg.Secret = []byte(identity.PeerSecret(token, m.node.dir.Identity().Salt))
 	_, greeted := peer.Greet(t.Context(), cfg, urls, m.idOf())
-	return !wrongSecret(probed), !wrongSecret(greeted)
+	return !unproved(probed), !unproved(greeted)
 }
 
 // awaitToken waits until the check passes, and expects all nodes to accept only the first token.
@@ -171,4 +171,10 @@ func TestTokensThatStartNoChange(t *testing.T) {
 			}
 		}
 	}
+}
+
+// unproved reports whether a peer has rejected the secret.
+func unproved(err error) bool {
+	refused, ok := errors.AsType[*peer.RefusedError](err)
+	return ok && !refused.Proved
 }

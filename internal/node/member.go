@@ -78,7 +78,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 		return err
 	}
 	n.cluster, n.replicas = n.member.Cluster, n.member.Replicas
-	n.admitting.Store(n.cluster)
+	n.joins.Open()
 	if o.Config.ForceNewCluster {
 		if err := n.checkForceNewCluster(ctx); err != nil {
 			return err

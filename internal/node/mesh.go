@@ -2,19 +2,13 @@ package node
 
 import (
 	"encoding/json"
-	"math"
 
 	"github.com/latchkey-db/latchkey/internal/member"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/internal/node/join"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 )
-
-// maxPeerFrame bounds a message between nodes: what Raft sends at a time, and requests.
-func maxPeerFrame(c *config.Config) int {
-	return int(min(128<<20+4*int64(c.MaxRequestBytes), math.MaxInt32))
-}
 
 // openMesh connects the node to the others, and is there for those that come.
 func (n *Node) openMesh(o *Options) error {
@@ -25,18 +19,19 @@ func (n *Node) openMesh(o *Options) error {
 		return err
 	}
 	n.peerTLS = secure
+	n.joins = &join.Server{Dir: n.dir, Keyring: n.keyring, Member: n.member}
 	settings := &o.Config.PeerTLS
 	cfg := peer.Config{
 		Keys: n.keyring.Keys, Node: id.NodeID, Instance: id.Instance,
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.guard.Describe(roster.Says(other)) },
-		URLs:       roster.URLs, Admit: roster.Admit, Join: n.admitNew, Expects: n.expects, Redirect: o.RedirectPeers,
+		URLs:       roster.URLs, Admit: roster.Admit, Join: n.joins.Admit, Expects: n.joins.Expects, Redirect: o.RedirectPeers,
 		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
 		Called:    func(c peer.Caller) { n.guard.Called(c) },
 		TLS:       secure.Dialing,
 		Addresses: func() peer.AddressCheck { return ports.AddressCheck(settings, n.guard.ChecksAddresses()) },
 		Traffic:   n.metrics.Traffic(),
-		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: maxPeerFrame(o.Config), Log: n.log,
+		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: ports.MaxPeerFrame(o.Config), Log: n.log,
 	}
 	n.guard = n.newGuard(o.Config, cfg)
 	if n.auto {

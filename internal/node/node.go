@@ -30,6 +30,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/compactor"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/join"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
@@ -118,8 +119,8 @@ type Node struct {
 	alarmBarrier *sharedBarrier
 	// admin is nil before the API is made.
 	admin *admin.Service
-	// admitting is the cluster that other nodes join through this one, nil before the system shard runs.
-	admitting atomic.Pointer[system.Cluster]
+	// joins responds to the join requests of other nodes.
+	joins *join.Server
 	// followers are what follows the members, until giveUp is called.
 	followers       sync.WaitGroup
 	electionTimeout time.Duration

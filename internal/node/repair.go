@@ -143,9 +143,8 @@ func (n *Node) newRepairRequest(o *Options, secure ports.PeerTLS) *repair.Reques
 		Repairs: n.repairs, Name: c.Name, Peers: identity.ListedPeers(c), Log: n.log,
 		Join: func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error) {
 			ask := *common
-			ask.request.Instance, ask.request.Repair = instance, r
-			a, err := ask.member(ctx, to.PeerURLs)
-			id := a.identity()
+			ask.Request.Instance, ask.Request.Repair = instance, r
+			id, err := ask.Join(ctx, to.PeerURLs)
 			id.LogShards = cmp.Or(uint64(c.LogShards), id.LogShards)
 			return id, err
 		},

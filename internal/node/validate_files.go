@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/join"
 )
 
 // The permissions that checkAccess tests, as in access(2).
@@ -44,7 +45,7 @@ func (v *validation) checkDirectory() *datadir.Identity {
 	default:
 		v.add(SeverityNote, fmt.Errorf("%s holds no node yet, so a start would follow --initial-cluster-state=%s", c.DataDir, c.ClusterState))
 		if c.ClusterState == config.ExistingCluster {
-			v.add(SeverityError, checkJoinable(c))
+			v.add(SeverityError, join.CheckJoinable(c))
 		}
 	}
 	return id

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"path/filepath"
 	"slices"
@@ -84,4 +85,9 @@ func WarnOfUncheckedAddresses(c *config.Config, byDefault bool, log *slog.Logger
 		log.Warn("this cluster was created by an earlier release, so peers may connect from addresses that their certificates do not name; " +
 			"pass --peer-verify-client-san to reject them, or --peer-skip-client-san-verification to allow them (see docs/security.md)")
 	}
+}
+
+// MaxPeerFrame bounds a message between nodes: a batch of Raft entries, or a forwarded request.
+func MaxPeerFrame(c *config.Config) int {
+	return int(min(128<<20+4*int64(c.MaxRequestBytes), math.MaxInt32))
 }

@@ -1,4 +1,4 @@
-package node
+package join
 
 import (
 	"errors"
@@ -20,5 +20,11 @@ func TestDecodeRefusal(t *testing.T) {
 		if !errors.Is(err, refused) || err.Error() != refused.Error() {
 			t.Errorf("got %v, want the refusal %v", err, refused)
 		}
+	}
+}
+
+func TestAdmittedNodeHasOneLogShard(t *testing.T) {
+	if got := new(admission).identity().LogShards; got != 1 {
+		t.Errorf("got %d log shards, want 1", got)
 	}
 }
