@@ -8,19 +8,13 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup/schedule"
 	"github.com/latchkey-db/latchkey/internal/backup/store"
-	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/metrics"
 )
-
-// findTimeout bounds an empty node's search for backups.
-const findTimeout = 15 * time.Second
 
 // backups are the node's scheduled backups. Both fields are nil without --backup-url.
 type backups struct {
@@ -37,17 +31,6 @@ func (b *backups) open(c config.Backup) (err error) {
 		return fmt.Errorf("open --backup-url: %w", err)
 	}
 	return nil
-}
-
-// find is bootstrap.Config.Backups.
-func (b *backups) find(ctx context.Context) (found bootstrap.Backups, err error) {
-	ctx, cancel := context.WithTimeout(ctx, findTimeout)
-	defer cancel()
-	found.Name, found.Revision, err = store.Highest(ctx, b.store)
-	if err == nil && found.Name == "" {
-		found.Unverified, err = store.Unverified(ctx, b.store)
-	}
-	return found, err
 }
 
 func (b *backups) close() {
@@ -83,15 +66,4 @@ func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 		return fmt.Errorf("check for a rollback: %w", err)
 	}
 	return n.router.WriteCurrentSnapshot(ctx, w)
-}
-
-// findBackups is backups.find that also updates the reason of an empty node.
-func (n *Node) findBackups(ctx context.Context) (bootstrap.Backups, error) {
-	found, err := n.backups.find(ctx)
-	from, to := metrics.WaitBackups, metrics.WaitJoin
-	if err != nil || found != (bootstrap.Backups{}) {
-		from, to = to, from
-	}
-	n.metrics.Waiting.Replace(from, to)
-	return found, err
 }

@@ -8,30 +8,31 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
+	"github.com/latchkey-db/latchkey/internal/node/ports"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-func (n *Node) openDir(ctx context.Context, o *Options) error {
-	self, ok := o.Config.InitialCluster[o.Config.Name]
-	if !ok {
-		return fmt.Errorf("initial cluster does not list node %q", o.Config.Name)
-	}
-	var join func(string) (datadir.Identity, error)
-	if o.Config.ClusterState == config.ExistingCluster {
-		join = func(instance string) (datadir.Identity, error) { return n.joinCluster(ctx, o, instance) }
-	}
-	var repair func(*datadir.Repairs) error
-	if o.Config.AutoRepair {
-		repair = func(r *datadir.Repairs) error { return n.awaitRepair(ctx, o, r) }
-	}
-	var err error
-	n.dir, err = datadir.Open(datadir.Config{
-		FS: o.StateFS, Path: o.Config.DataDir, LogShards: uint64(o.Config.LogShards), Repair: repair,
-		Join: join, KeepInstance: n.auto, Migrate: n.migrate, Former: o.Config.EtcdDataDir, New: identity.New(o.Config, self, ""),
+// newStartup returns the component that finds the node's cluster.
+func (n *Node) newStartup(o *Options) *startup.Startup {
+	return startup.New(startup.Config{
+		Flags: o.Config, FS: o.StateFS, RedirectPeers: o.RedirectPeers, Waiting: &n.metrics.Waiting, Log: n.log,
+		OpenPorts: func() (ports.PeerTLS, error) { return n.openPortsEarly(o) },
+		TakePeerListeners: func() []ports.Listener {
+			taken := n.peerListeners
+			n.peerListeners = nil
+			return taken
+		},
+		ListenPeers: func() (err error) {
+			n.peerListeners, err = ports.ListenPeers(o.Config)
+			return err
+		},
+		Go: n.followers.Go, Fail: n.fail,
 	})
-	if err == nil {
-		n.watchLateRepair(ctx)
-	}
+}
+
+func (n *Node) openDir(ctx context.Context) (err error) {
+	n.dir, err = n.startup.OpenDir(ctx, n.migrate)
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/member"
+	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
@@ -117,9 +118,14 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 	}
 	n.verifier.Start(o.Config.CorruptCheckTime, afterCompaction)
 	n.followers.Go(func() { n.metrics.ShareLocks(ctx, n.member) })
-	n.followers.Go(func() { n.watchForTwins(ctx) })
+	n.followers.Go(func() { n.startup.WatchForTwins(ctx) })
 	if err := n.member.Run(ctx); err != nil {
 		return err
 	}
-	return n.watchRepairs(ctx)
+	return n.startup.WatchRepairs(ctx)
+}
+
+// autopilotOf returns the membership policy of a node.
+func autopilotOf(c *config.Config) member.Autopilot {
+	return member.Autopilot{Admits: c.ClusterState == config.AutoCluster, RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers}
 }

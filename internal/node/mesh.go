@@ -1,11 +1,10 @@
 package node
 
 import (
-	"encoding/json"
-
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/node/join"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 )
@@ -33,24 +32,12 @@ func (n *Node) openMesh(o *Options) error {
 		Traffic:   n.metrics.Traffic(),
 		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: ports.MaxPeerFrame(o.Config), Log: n.log,
 	}
-	n.guard = n.newGuard(o.Config, cfg)
-	if n.auto {
-		n.restoration = n.newRestoration(o)
-		cfg.Status = func() ([]byte, error) { return json.Marshal(n.restoration.Status()) }
-	}
+	n.guard, cfg.Status = n.startup.Prepare(startup.Peering{Member: n.member, Mesh: cfg, TLS: secure, Backups: n.backups.store})
 	ports.WarnOfUncheckedAddresses(o.Config, n.guard.ChecksAddresses(), n.log)
 	n.mesh = peer.New(cfg)
 	if err := secure.Serve(n.mesh, n.peerListeners); err != nil {
 		return err
 	}
-	if !n.discovers() && !n.awaitsRestoredPeers() { // otherwise a rejection of its provisional ID or its secret would stop the node
-		n.reachMembers()
-	}
+	n.startup.Connect(n.mesh)
 	return nil
-}
-
-func (n *Node) reachMembers() {
-	for _, id := range n.member.Roster.Nodes() {
-		n.mesh.Reach(id)
-	}
 }

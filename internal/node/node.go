@@ -25,8 +25,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
-	"github.com/latchkey-db/latchkey/internal/member/repair"
-	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/compactor"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -34,6 +32,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/internal/node/tracing"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -79,9 +78,8 @@ type Node struct {
 	dir *datadir.Dir
 	// auto says that the node has --initial-cluster-state=auto.
 	auto bool
-	// repairs is nil without --auto-repair. lateRepair is set if the node starts with its data although it is marked as damaged.
-	repairs    *datadir.Repairs
-	lateRepair *repair.Request
+	// startup decides how the node finds its cluster.
+	startup *startup.Startup
 	// manifest is the result of currentManifest before state was opened.
 	manifest  string
 	state     *pebble.DB
@@ -92,8 +90,6 @@ type Node struct {
 	guard     *bootstrap.Guard
 	tokens    auth.Tokens
 	member    *member.Member
-	// restoration is nil without the state auto.
-	restoration *restoration.Agent
 	// cluster, replicas and router are the member's, once it has started them.
 	cluster  *system.Cluster
 	replicas control.Replicas
@@ -161,6 +157,7 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 	n.metrics, n.auto = metrics.New(), o.Config.ClusterState == config.AutoCluster
 	ctx, giveUp := context.WithCancelCause(context.Background())
 	n.giveUp, o.Fatal = giveUp, n.markingFatal(o.Fatal)
+	n.startup = n.newStartup(&o)
 	started := make(chan struct{})
 	defer close(started)
 	go func() {
@@ -177,7 +174,8 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 				defer cancel()
 				n.stopServing(stopping)
 			}
-			if again = n.startsOver(&o, err); again && o.Listeners != nil {
+			again = n.startsOver(err)
+			if again && o.Listeners != nil {
 				n.listeners = nil // the next attempt needs them
 			}
 			if failed := n.close(); failed != nil {
@@ -186,6 +184,17 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 		}
 	}()
 	return n, false, n.open(ctx, o)
+}
+
+// wasRemoved reports whether the node has learned of its removal, and will ask to join again.
+func (n *Node) wasRemoved() bool { return n.auto && n.member != nil && n.member.Removed() }
+
+// startsOver reports whether a failed start is to be repeated, because the directory's identity changes.
+func (n *Node) startsOver(err error) bool {
+	if n.markDamage(err) {
+		return n.startup.MayRepair()
+	}
+	return startup.IdentityChanged(err) || n.wasRemoved() && !n.serving
 }
 
 // open runs the steps of a start.
@@ -201,14 +210,14 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	if n.peerListeners, err = ports.ListenPeers(o.Config); err != nil {
 		return err
 	}
-	dir := func(o *Options) error { return n.openDir(ctx, o) }
-	guard := func(o *Options) error { return n.checkBootstrap(ctx, o) }
+	dir := func(*Options) error { return n.openDir(ctx) }
+	guard := func(*Options) error { return n.startup.Await(ctx) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
 	corruption := func(o *Options) error { return n.checkCorruption(ctx, o) }
 	server := func(o *Options) error { return n.openServer(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
-		n.waitsFor(metrics.WaitRepair), dir, // or joinCluster sets another reason
+		n.waitsFor(metrics.WaitRepair), dir, // or a join sets another reason
 		n.waitsFor(metrics.WaitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(metrics.WaitJoin), guard,
 		n.waitsFor(metrics.WaitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/node/ports"
@@ -38,4 +39,14 @@ func (n *Node) openProbes(*Options) (err error) {
 		n.probes, err = ports.ServeProbes(ports.ProbesConfig{Listeners: n.listeners, TLS: n.tls, Metrics: n.metrics.Registry, Fail: n.fail, Log: n.log})
 	}
 	return err
+}
+
+// openPortsEarly is startup.Config.OpenPorts.
+func (n *Node) openPortsEarly(o *Options) (ports.PeerTLS, error) {
+	if err := n.openTLS(o); err != nil {
+		return ports.PeerTLS{}, err
+	}
+	secure, err := n.openPeerTLS(o)
+	probesErr := n.openProbes(o)
+	return secure, cmp.Or(err, probesErr)
 }

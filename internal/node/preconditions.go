@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/identity"
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
 
@@ -40,9 +41,9 @@ func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
 			return precondition.Results{vitals.PeerList: list.Check(state), vitals.Admission: precondition.CheckAdmission(state, n.cluster.MemberID())}
 		})
 	}
-	if n.repairs != nil {
+	if n.startup.Repairs() != nil {
 		watch(repairInterval, func(context.Context) precondition.Results {
-			return precondition.Results{vitals.Repair: n.probeRepair(o)}
+			return precondition.Results{vitals.Repair: n.probeRepair()}
 		})
 	}
 	if n.backups.store != nil {
@@ -63,7 +64,7 @@ func checkToken(c *config.Config, ring *keyring.Ring, members int) error {
 }
 
 // probeRepair checks the lasting conditions of a repair. precondition.List covers the peer list.
-func (n *Node) probeRepair(o *Options) error {
+func (n *Node) probeRepair() error {
 	state := n.cluster.State()
 	if len(state.Nodes) < minRepairMembers {
 		return nil
@@ -71,7 +72,7 @@ func (n *Node) probeRepair(o *Options) error {
 	if state.Placement.Factor != 0 && state.Placement.Paused {
 		return errors.New("placement is paused")
 	}
-	if err := n.checkRepairable(o); !errors.Is(err, errRepairAlone) {
+	if err := n.startup.CheckRepairable(); !errors.Is(err, startup.ErrRepairAlone) {
 		return err
 	}
 	return nil

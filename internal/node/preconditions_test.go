@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -67,20 +65,14 @@ func TestCheckFindsUnmetPreconditions(t *testing.T) {
 func TestProbeRepair(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, stateAuto, secretToken, "--auto-repair")
-	c.start(c.machines...)
 	m := c.machines[2]
-	cfg, err := config.Parse(m.flags, nil)
-	check(t, err)
-	check(t, m.node.probeRepair(&Options{Config: cfg, StateFS: m.state}))
-	if err := m.node.probeRepair(&Options{Config: cfg, StateFS: noFreeSpace{m.state}}); err == nil || !strings.Contains(err.Error(), "free disk space") {
+	m.setFree(500)
+	c.start(c.machines...)
+	check(t, m.node.probeRepair())
+	m.setFree(0)
+	if err := m.node.probeRepair(); err == nil || !strings.Contains(err.Error(), "free disk space") {
 		t.Errorf("on a full disk: %v", err)
 	}
-}
-
-type noFreeSpace struct{ vfs.FS }
-
-func (noFreeSpace) GetDiskUsage(string) (vfs.DiskUsage, error) {
-	return vfs.DiskUsage{TotalBytes: 1 << 30}, nil
 }
 
 func TestCheckToken(t *testing.T) {

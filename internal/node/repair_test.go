@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/internal/node/verify"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
@@ -106,7 +107,7 @@ func TestDamagedNodeRepairsItself(t *testing.T) {
 	}
 	c.stop(m)
 	m.invert(t, "node.json")
-	if err := m.launch(nil); !errors.Is(err, datadir.ErrTorn) || !m.log.contains(errRepairLimit.Error()) {
+	if err := m.launch(nil); !errors.Is(err, datadir.ErrTorn) || !m.log.contains("times in 24 hours; replace the disk") {
 		t.Errorf("the fourth damage: %v", err)
 	}
 }
@@ -136,9 +137,9 @@ func TestRepairIsAdmittedAfterTheFallback(t *testing.T) {
 	m.node.markingFatal(func(error) {})(errDamaged)
 	c.stop(m)
 	c.start(m)
-	late := system.NodeRecord{Name: m.name, PeerURLs: []string{"http://" + m.peers}, Instance: m.node.repairs.Damage().Successor, Version: system.Version}
+	late := system.NodeRecord{Name: m.name, PeerURLs: []string{"http://" + m.peers}, Instance: m.node.startup.Repairs().Damage().Successor, Version: system.Version}
 	check(t, cluster.EnterMember(t.Context(), late, m.idOf(), cluster.State().Cluster.Members))
-	c.awaitFailure(m, errRepairedLate)
+	c.awaitFailure(m, startup.ErrRepairedLate)
 	c.start(m)
 	c.awaitRepaired(m, 1)
 }
@@ -160,8 +161,8 @@ func TestOutvotedNodeKeepsItsData(t *testing.T) {
 	sound.node.markDamage(errDamaged)
 	c.stop(sound)
 	c.start(sound)
-	if !sound.log.contains("a CORRUPT alarm is raised") || sound.node.repairs.Total() != 0 || !sound.node.singledOut() {
-		t.Errorf("%d repairs, and alarms for %x", sound.node.repairs.Total(), sound.corrupt())
+	if !sound.log.contains("a CORRUPT alarm is raised") || sound.node.startup.Repairs().Total() != 0 || !sound.node.singledOut() {
+		t.Errorf("%d repairs, and alarms for %x", sound.node.startup.Repairs().Total(), sound.corrupt())
 	}
 	got, err := sound.node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("z")})
 	check(t, err)

@@ -1,8 +1,6 @@
 package node
 
 import (
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,12 +16,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
-	"github.com/latchkey-db/latchkey/internal/node/identity"
-	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 )
-
-// maxPlainParameters bounds the bytes of restore parameters in a salt, which must fit into the handshake of a joining node.
-const maxPlainParameters = 2048
 
 // etcdMarker ends the salt of a cluster that was restored from an etcd snapshot. Nodes that join inherit the salt.
 const etcdMarker = "\x00etcd"
@@ -38,7 +32,7 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	if of.FromEtcd {
 		suffix = etcdMarker
 	}
-	write, identify, err := prepareRestore(c, save, of, suffix)
+	write, identify, err := startup.PrepareRestore(c, save, of, suffix)
 	if err != nil {
 		return err
 	}
@@ -47,50 +41,6 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 			return tablesOf(fsys, dir).Write(r, size, stateOptions(fsys, pebbleLogger{log: slog.New(slog.DiscardHandler)}, 0))
 		})
 	})
-}
-
-// prepareRestore returns the arguments of datadir.Make. The identity's salt ends in suffix.
-func prepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Restore, suffix string) (
-	write func(io.Writer) error, identify func(sum []byte) datadir.Identity, err error,
-) {
-	self, ok := c.InitialCluster[c.Name]
-	if !ok {
-		return nil, nil, fmt.Errorf("initial cluster does not list node %q", c.Name)
-	}
-	if factor := of.Plan.Placement.Factor; factor != 0 {
-		var nodes []system.NodeRecord
-		for _, m := range identity.FirstNodes(c) {
-			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
-		}
-		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
-			return nil, nil, err
-		}
-	}
-	var wholeSum []byte
-	write = save
-	if omitted := of.Plan.Omitted(identity.MemberID(identity.SortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
-		write = func(w io.Writer) (err error) {
-			wholeSum, err = restore.WriteShare(w, save, restore.Options{Splits: of.Splits, Omitted: omitted})
-			return err
-		}
-	}
-	shared := of
-	shared.Plan.Placement = of.Plan.Placement.Compatible() // release 1.0 must derive the same identity from the backup
-	how, err := json.Marshal(shared)
-	if err != nil {
-		return nil, nil, fmt.Errorf("encode restore parameters: %w", err)
-	}
-	if len(how) > maxPlainParameters {
-		how = fmt.Appendf(nil, "%x", sha256.Sum256(how))
-	}
-	return write, func(sum []byte) datadir.Identity {
-		if wholeSum != nil {
-			sum = wholeSum
-		}
-		id := identity.New(c, self, fmt.Sprintf("\x00restored %x %s%s", sum, how, suffix))
-		id.Restore = &of
-		return id
-	}, nil
 }
 
 // loadBackup makes the state that a restored node begins with, in its first start.

@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -223,7 +224,7 @@ func TestRestoredStarts(t *testing.T) {
 		t.Errorf("restored a damaged backup: %v", err)
 	}
 	// Release 1.1 leaves the check to the first start.
-	write, identify, err := prepareRestore(parsed(t), copyOf(file), datadir.Restore{}, "")
+	write, identify, err := startup.PrepareRestore(parsed(t), copyOf(file), datadir.Restore{}, "")
 	check(t, err)
 	check(t, datadir.Make(state, "/latchkey", write, identify))
 	refused(backup.ErrDamaged)

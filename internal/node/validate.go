@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/ports"
+	"github.com/latchkey-db/latchkey/internal/node/startup"
 )
 
 // Severity says what a finding means for a start.
@@ -66,7 +67,7 @@ func Validate(c *config.Config) []Finding {
 	ports.CheckClientTLS(c, log, report)
 	v.add(SeverityError, v.node.openTokens(v.options))
 	ports.CheckPeerTLS(c, id == nil || id.ChecksAddresses, log, report)
-	v.node.sayAllowsEmpty(c)
+	startup.WarnOfEmptyCluster(c, log)
 	return v.findings
 }
 

@@ -2,10 +2,7 @@ package datadir
 
 import "cmp"
 
-// Unbound reports whether the directory belongs to no member: it is new, or its member was removed.
-func (id *Identity) Unbound() bool { return id.Successor != "" || !id.decided() && !id.Joining }
-
-// JoinInstance returns the instance under which an unbound directory asks to join.
+// JoinInstance returns the instance under which a directory asks to join if it is new or its member was removed.
 func (id *Identity) JoinInstance() string { return cmp.Or(id.Successor, id.Instance) }
 
 // MarkRemoved durably sets Identity.Successor, unless it is set.
@@ -19,7 +16,7 @@ func (d *Dir) MarkRemoved() (err error) {
 	return d.write()
 }
 
-// Bind stores the identity under which a cluster has admitted an unbound directory. The caller must then close the
+// Bind stores the identity under which a cluster has admitted JoinInstance. The caller must then close the
 // directory. The next Open deletes its logs and state.
 func (d *Dir) Bind(id Identity) error {
 	id.Joining = true

@@ -250,7 +250,7 @@ var forOperators = map[string]string{
 	"internal/placement/control": "*",
 	"internal/placement/planner": "ErrUnsafe",
 	"internal/member/bootstrap":  "ErrRefused",
-	"internal/node/datadir":      "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
+	"internal/node/datadir":      "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/startup": "ErrRepairAlone", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/backup": "*",
 	"internal/backup/recovery": "*", "internal/backup/restore": "ErrLost", "internal/placement/shardmap": "*",
 }

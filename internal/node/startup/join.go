@@ -1,7 +1,6 @@
-package node
+package startup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
@@ -19,38 +19,36 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
-// joinPause lies between two rounds of asking the members of a cluster to let this node join.
+// joinPause is the time between two rounds of join requests.
 const joinPause = time.Second
 
-// joinCluster asks the nodes of --initial-cluster, in turn, to let this one join, until one does or says that it never
-// will. instance is that of the node's data directory.
-func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ datadir.Identity, err error) {
-	c := o.Config
+// joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good.
+// instance is that of the node's data directory.
+func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.Identity, err error) {
+	c := s.c.Flags
 	if err := join.CheckJoinable(c); err != nil {
 		return datadir.Identity{}, err
 	}
-	n.metrics.Waiting.Set(metrics.WaitJoin)
-	if err := n.openTLS(o); err != nil {
+	s.c.Waiting.Set(metrics.WaitJoin)
+	secure, err := s.c.OpenPorts()
+	if err != nil {
 		return datadir.Identity{}, err
 	}
-	secure, err := n.openPeerTLS(o)
-	if err = cmp.Or(err, n.openProbes(o)); err != nil {
-		return datadir.Identity{}, err
-	}
-	ask := n.newJoiner(o, instance, secure)
+	ask := s.newJoiner(instance, secure)
 	if c.ClusterToken == config.DefaultClusterToken {
 		var guest *peer.Guest
 		guest, err = ask.BecomeGuest()
 		if err != nil {
 			return datadir.Identity{}, err
 		}
+		listeners := s.c.TakePeerListeners()
 		defer func() {
 			guest.Close() // closes the listeners
-			if n.peerListeners = nil; err == nil {
-				n.peerListeners, err = ports.ListenPeers(c)
+			if err == nil {
+				err = s.c.ListenPeers()
 			}
 		}()
-		if err := secure.Serve(guest.Mesh, n.peerListeners); err != nil {
+		if err := secure.Serve(guest.Mesh, listeners); err != nil {
 			return datadir.Identity{}, err
 		}
 	}
@@ -69,10 +67,10 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 			case ctx.Err() != nil:
 				return datadir.Identity{}, context.Cause(ctx)
 			case errors.As(err, &refused) && refused.Kind != peer.RefusedOther && refused.Kind != peer.RefusedAddress:
-				return datadir.Identity{}, fmt.Errorf("%w: %w", ErrRefused, err)
+				return datadir.Identity{}, fmt.Errorf("%w: %w", bootstrap.ErrRefused, err)
 			case err.Error() != said:
 				said = err.Error()
-				n.log.Warn("waiting for a cluster member to admit this node", slog.String("asked", m.Name), slog.String("error", said))
+				s.c.Log.Warn("waiting for a cluster member to admit this node", slog.String("asked", m.Name), slog.String("error", said))
 			}
 		}
 		if !timing.Sleep(ctx, joinPause) {
@@ -82,6 +80,6 @@ func (n *Node) joinCluster(ctx context.Context, o *Options, instance string) (_ 
 }
 
 // newJoiner returns the join client of a data directory's instance.
-func (n *Node) newJoiner(o *Options, instance string, secure ports.PeerTLS) *join.Client {
-	return join.NewClient(join.Config{Flags: o.Config, TLS: secure, Redirect: o.RedirectPeers, Log: n.log}, instance)
+func (s *Startup) newJoiner(instance string, secure ports.PeerTLS) *join.Client {
+	return join.NewClient(join.Config{Flags: s.c.Flags, TLS: secure, Redirect: s.c.RedirectPeers, Log: s.c.Log}, instance)
 }

@@ -1,8 +1,9 @@
-package node
+package startup
 
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -15,6 +16,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/node/identity"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // restoreSource implements restoration.Source.
@@ -92,7 +95,7 @@ func (s *restoreSource) Download(ctx context.Context, plan *restoration.Plan) (i
 	if err != nil {
 		return id, err
 	}
-	write, identify, err := prepareRestore(s.config, save, of, salt)
+	write, identify, err := PrepareRestore(s.config, save, of, salt)
 	if err != nil {
 		return id, err
 	}
@@ -114,4 +117,51 @@ func (s *restoreSource) copy(ctx context.Context, w io.Writer, file store.ID, ve
 		s.log.Warn("a lease in the backup outlasts --auto-restore-grace; if it is used for locks, restart its client", slog.Int64("ttl_seconds", longest))
 	}
 	return err
+}
+
+// maxPlainParameters bounds the bytes of restore parameters in a salt, which must fit into the handshake of a joining node.
+const maxPlainParameters = 2048
+
+// PrepareRestore returns the arguments of datadir.Make. The identity's salt ends in suffix.
+func PrepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Restore, suffix string) (
+	write func(io.Writer) error, identify func(sum []byte) datadir.Identity, err error,
+) {
+	self, ok := c.InitialCluster[c.Name]
+	if !ok {
+		return nil, nil, fmt.Errorf("initial cluster does not list node %q", c.Name)
+	}
+	if factor := of.Plan.Placement.Factor; factor != 0 {
+		var nodes []system.NodeRecord
+		for _, m := range identity.FirstNodes(c) {
+			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
+		}
+		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
+			return nil, nil, err
+		}
+	}
+	var wholeSum []byte
+	write = save
+	if omitted := of.Plan.Omitted(identity.MemberID(identity.SortedURLs(self), c.ClusterToken)); len(omitted) > 0 {
+		write = func(w io.Writer) (err error) {
+			wholeSum, err = restore.WriteShare(w, save, restore.Options{Splits: of.Splits, Omitted: omitted})
+			return err
+		}
+	}
+	shared := of
+	shared.Plan.Placement = of.Plan.Placement.Compatible() // release 1.0 must derive the same identity from the backup
+	how, err := json.Marshal(shared)
+	if err != nil {
+		return nil, nil, fmt.Errorf("encode restore parameters: %w", err)
+	}
+	if len(how) > maxPlainParameters {
+		how = fmt.Appendf(nil, "%x", sha256.Sum256(how))
+	}
+	return write, func(sum []byte) datadir.Identity {
+		if wholeSum != nil {
+			sum = wholeSum
+		}
+		id := identity.New(c, self, fmt.Sprintf("\x00restored %x %s%s", sum, how, suffix))
+		id.Restore = &of
+		return id
+	}, nil
 }

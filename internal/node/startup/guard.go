@@ -1,9 +1,8 @@
-package node
+package startup
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/url"
@@ -11,18 +10,20 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/backup/store"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
+	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/peer"
 )
 
 // newGuard returns the guard against a second cluster. mesh is the configuration of the node's mesh.
-func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
-	id := n.dir.Identity()
+func (s *Startup) newGuard(mesh peer.Config) *bootstrap.Guard {
+	c, id := s.c.Flags, s.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
 	// A restart need not pass the token, so the default counts only if the directory has it too.
 	if identity.PeerSecret(c.ClusterToken, "") == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
@@ -35,22 +36,23 @@ func (n *Node) newGuard(c *config.Config, mesh peer.Config) *bootstrap.Guard {
 	// A restored directory has its own members, and the flags may list more.
 	others := slices.DeleteFunc(identity.FirstNodes(c), func(m datadir.Member) bool {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
-		return m.Name == c.Name || slices.ContainsFunc(n.member.Roster.First(), same)
+		return m.Name == c.Name || slices.ContainsFunc(s.member.Roster.First(), same)
 	})
 	guard := bootstrap.Config{
-		Dir: n.dir, Mesh: mesh, JoinSecrets: secrets, Initial: n.member.Roster.First(), Others: others,
+		Dir: s.dir, Mesh: mesh, JoinSecrets: secrets, Initial: s.member.Roster.First(), Others: others,
 		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore,
 	}
 	if c.Backup.To != nil {
-		guard.Backups = n.findBackups
+		guard.Backups = s.findBackups
 	}
-	n.sayAllowsEmpty(c)
+	WarnOfEmptyCluster(c, s.c.Log)
 	return bootstrap.New(guard)
 }
 
-func (n *Node) sayAllowsEmpty(c *config.Config) {
+// WarnOfEmptyCluster logs a warning if the node has --allow-empty-cluster.
+func WarnOfEmptyCluster(c *config.Config, log *slog.Logger) {
 	if c.AllowEmptyCluster {
-		n.log.Warn("--allow-empty-cluster lets this node replace a lost cluster by an empty one; remove the flag after the cluster has formed")
+		log.Warn("--allow-empty-cluster lets this node replace a lost cluster by an empty one; remove the flag after the cluster has formed")
 	}
 }
 
@@ -67,45 +69,44 @@ func listenTime(c *config.Config, mesh peer.Config) time.Duration {
 	return peer.LoopbackRedial
 }
 
-// checkBootstrap returns when the node may initialize its directory and start Raft.
-func (n *Node) checkBootstrap(ctx context.Context, o *Options) error {
-	if n.discovers() {
-		return n.discoverOrRestore(ctx, o)
-	}
-	if n.dir.Identity().Whole {
-		ctx, cancel := context.WithTimeout(ctx, n.electionTimeout)
-		defer cancel()
-		if err := n.mesh.FindDuplicate(ctx); err != nil {
-			return fmt.Errorf("%w: %w", ErrRefused, err)
-		}
-	}
-	stop := n.member.SayWaitingForQuorum(ctx, n.mesh)
-	defer stop()
-	if n.awaitsRestoredPeers() {
-		return n.checkRestored(ctx, o)
-	}
-	return n.guard.Check(ctx)
-}
-
-// watchForTwins logs an error, until ctx ends, while a member's address serves another cluster with the same
+// WatchForTwins logs an error, until ctx ends, while a member's address serves another cluster with the same
 // token. The bootstrap check misses such a cluster if it is down. The node keeps serving, because it cannot
 // know which of the two the clients use.
-func (n *Node) watchForTwins(ctx context.Context) {
-	periodic.Run(ctx, member.SilentElections*n.electionTimeout, func() {
-		state := n.cluster.State()
+func (s *Startup) WatchForTwins(ctx context.Context) {
+	periodic.Run(ctx, member.SilentElections*s.c.Flags.ElectionTimeout, func() {
+		state := s.member.Cluster.State()
 		var probing sync.WaitGroup
 		for id, m := range state.Nodes {
-			if id == n.member.Roster.Self() || n.mesh.Reached(id) {
+			if id == s.member.Roster.Self() || s.mesh.Reached(id) {
 				continue
 			}
 			probing.Go(func() {
-				if n.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
-					n.log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
+				if s.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
+					s.c.Log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
 						"stop one of the clusters (see docs/troubleshooting.md)",
-						slog.String("member", n.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
+						slog.String("member", s.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
 				}
 			})
 		}
 		probing.Wait()
 	})
+}
+
+// findTimeout bounds an empty node's search for backups.
+const findTimeout = 15 * time.Second
+
+// findBackups is bootstrap.Config.Backups. It also updates the reason why an empty node waits.
+func (s *Startup) findBackups(ctx context.Context) (found bootstrap.Backups, err error) {
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
+	defer cancel()
+	found.Name, found.Revision, err = store.Highest(ctx, s.backups)
+	if err == nil && found.Name == "" {
+		found.Unverified, err = store.Unverified(ctx, s.backups)
+	}
+	from, to := metrics.WaitBackups, metrics.WaitJoin
+	if err != nil || found != (bootstrap.Backups{}) {
+		from, to = to, from
+	}
+	s.c.Waiting.Replace(from, to)
+	return found, err
 }
