@@ -27,7 +27,7 @@ func (n *Node) newStartup(o *Options) *startup.Startup {
 			n.peerListeners, err = ports.ListenPeers(o.Config)
 			return err
 		},
-		Go: n.followers.Go, Fail: n.fail,
+		Life: n.life, Fail: n.fail,
 	})
 }
 

@@ -25,8 +25,8 @@ const (
 	blockedReclaimInterval = 3 * time.Minute
 )
 
-// measureSpace keeps the level of the free space current until ctx ends. The placement service acts on it.
-func (n *Node) measureSpace(ctx context.Context) {
+// measureSpace keeps the level of the free space current until the node closes. The placement service acts on it.
+func (n *Node) measureSpace() {
 	measure := func() {
 		was := n.space.Level()
 		level, u := n.space.Measure()
@@ -38,7 +38,7 @@ func (n *Node) measureSpace(ctx context.Context) {
 		}
 	}
 	measure()
-	n.followers.Go(func() { periodic.Run(ctx, diskCheckInterval, measure) })
+	n.life.Go(func(ctx context.Context) { periodic.Run(ctx, diskCheckInterval, measure) })
 }
 
 // newBudget returns the budget for the node's temporary files.
@@ -65,10 +65,10 @@ func dirSize(fs vfs.FS, dir string) (size uint64) {
 	return size
 }
 
-// watchDisk compacts the Raft logs while space is short or NOSPACE is raised, until ctx ends.
-func (n *Node) watchDisk(ctx context.Context) {
-	n.followers.Go(func() { periodic.Run(ctx, diskCheckInterval, func() { n.alarmOlderNodes(ctx) }) })
-	n.followers.Go(func() {
+// watchDisk compacts the Raft logs while space is short or NOSPACE is raised, until the node closes.
+func (n *Node) watchDisk() {
+	n.life.Go(func(ctx context.Context) { periodic.Run(ctx, diskCheckInterval, func() { n.alarmOlderNodes(ctx) }) })
+	n.life.Go(func(ctx context.Context) {
 		var reclaimed time.Time
 		var size int64
 		periodic.Run(ctx, reclaimInterval, func() {

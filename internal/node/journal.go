@@ -7,10 +7,10 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -39,8 +39,7 @@ type journal struct {
 	leaderless func() []uint64
 	self       uint64
 
-	wg     sync.WaitGroup
-	cancel context.CancelFunc
+	life *lifetime.Lifetime
 
 	// What was seen last; only run uses it.
 	seen    *system.State
@@ -69,16 +68,9 @@ func (n *Node) openJournal() *journal {
 	}
 }
 
-func (j *journal) start() {
-	var ctx context.Context
-	ctx, j.cancel = context.WithCancel(context.Background())
-	j.wg.Go(func() { j.run(ctx) })
-}
+func (j *journal) start() { j.life = lifetime.Start(j.run) }
 
-func (j *journal) close() {
-	j.cancel()
-	j.wg.Wait()
-}
+func (j *journal) close() { j.life.Stop() }
 
 func (j *journal) run(ctx context.Context) {
 	t := time.NewTicker(journalInterval)

@@ -74,7 +74,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), identity.FirstNodes(o.Config), sameID) {
 		n.log.Info("the data directory decides the membership; ignoring --initial-cluster")
 	}
-	n.measureSpace(ctx)
+	n.measureSpace()
 	if err := n.member.StartSystem(); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (n *Node) openShards(ctx context.Context, o *Options) error {
 		return n.member.Join(ctx, nil) // data is served only after the check
 	}
 	return n.member.Join(ctx, func() error {
-		if err := n.openServer(ctx, o); err != nil {
+		if err := n.openServer(o); err != nil {
 			return err
 		}
 		return n.serve()
@@ -117,12 +117,12 @@ func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
 		afterCompaction = o.Config.CompactHashCheckTime
 	}
 	n.verifier.Start(o.Config.CorruptCheckTime, afterCompaction)
-	n.followers.Go(func() { n.metrics.ShareLocks(ctx, n.member) })
-	n.followers.Go(func() { n.startup.WatchForTwins(ctx) })
+	n.life.Go(func(ctx context.Context) { n.metrics.ShareLocks(ctx, n.member) })
+	n.life.Go(n.startup.WatchForTwins)
 	if err := n.member.Run(ctx); err != nil {
 		return err
 	}
-	return n.startup.WatchRepairs(ctx)
+	return n.startup.WatchRepairs()
 }
 
 // autopilotOf returns the membership policy of a node.

@@ -22,6 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/admin"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
@@ -117,13 +118,11 @@ type Node struct {
 	admin *admin.Service
 	// joins responds to the join requests of other nodes.
 	joins *join.Server
-	// followers are what follows the members, until giveUp is called.
-	followers       sync.WaitGroup
+	// life runs the background goroutines. Canceling it also ends a start.
+	life            *lifetime.Lifetime
 	electionTimeout time.Duration
-	// failed has room for the first failure; it is never closed. giveUp ends the start, and what follows the
-	// members.
+	// failed has room for the first failure; it is never closed.
 	failed chan error
-	giveUp context.CancelCauseFunc
 	// stateFailures counts the failures of the state's background work since the
 	// last memtable was written.
 	stateFailures atomic.Int64
@@ -155,15 +154,15 @@ func Start(o Options) (*Node, error) {
 func startOnce(o Options) (n *Node, again bool, err error) {
 	n = &Node{log: o.Log, listeners: ports.Plain(o.Listeners), failed: make(chan error, 1), served: make(chan struct{})}
 	n.metrics, n.auto = metrics.New(), o.Config.ClusterState == config.AutoCluster
-	ctx, giveUp := context.WithCancelCause(context.Background())
-	n.giveUp, o.Fatal = giveUp, n.markingFatal(o.Fatal)
+	life := lifetime.New(context.Background())
+	n.life, o.Fatal = life, n.markingFatal(o.Fatal)
 	n.startup = n.newStartup(&o)
 	started := make(chan struct{})
 	defer close(started)
 	go func() {
 		select {
 		case <-o.Stop:
-			giveUp(ErrStopped)
+			life.Cancel(ErrStopped)
 		case <-started:
 		}
 	}()
@@ -183,7 +182,7 @@ func startOnce(o Options) (n *Node, again bool, err error) {
 			}
 		}
 	}()
-	return n, false, n.open(ctx, o)
+	return n, false, n.open(life.Context(), o)
 }
 
 // wasRemoved reports whether the node has learned of its removal, and will ask to join again.
@@ -214,14 +213,13 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	guard := func(*Options) error { return n.startup.Await(ctx) }
 	shards := func(o *Options) error { return n.openShards(ctx, o) }
 	corruption := func(o *Options) error { return n.checkCorruption(ctx, o) }
-	server := func(o *Options) error { return n.openServer(ctx, o) }
 	others := func(o *Options) error { return n.startWithOthers(ctx, o) }
 	for _, step := range []func(*Options) error{
 		n.waitsFor(metrics.WaitRepair), dir, // or a join sets another reason
 		n.waitsFor(metrics.WaitLoading), n.sayStarting, n.openKeyring, n.openTracing, n.openTLS, n.openTokens, n.openState, n.openProbes, n.loadBackup, n.newMember, n.openMesh,
 		n.waitsFor(metrics.WaitJoin), guard,
 		n.waitsFor(metrics.WaitLoading), n.measureRestore, n.openHosts, n.deleteSpentBackup,
-		n.waitsFor(metrics.WaitQuorum), shards, corruption, server, others,
+		n.waitsFor(metrics.WaitQuorum), shards, corruption, n.openServer, others,
 	} {
 		if err := step(&o); err != nil {
 			return n.explain(err)
@@ -231,9 +229,9 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 	if err := n.dir.ForgetNewSettings(); err != nil {
 		return err
 	}
-	n.watchDisk(ctx)
+	n.watchDisk()
 	n.startBackups(o.Config.Backup)
-	n.watchPreconditions(ctx, &o)
+	n.watchPreconditions(&o)
 	n.journal = n.openJournal()
 	n.journal.start()
 	if err = n.serve(); err != nil {
@@ -247,7 +245,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 func requestTimeout(c *config.Config) time.Duration { return 5*time.Second + 2*c.ElectionTimeout }
 
 // openServer makes the API, unless it was made early.
-func (n *Node) openServer(ctx context.Context, o *Options) error {
+func (n *Node) openServer(o *Options) error {
 	if n.server != nil {
 		return nil
 	}
@@ -262,7 +260,7 @@ func (n *Node) openServer(ctx context.Context, o *Options) error {
 	var err error
 	n.watchQuota(c)
 	n.alarmBarrier = n.newAlarmBarrier(requestTimeout(c))
-	n.guardRollback(ctx, requestTimeout(c))
+	n.guardRollback(requestTimeout(c))
 	n.admin = admin.Start(admin.Config{
 		Tenants: n.member.Tenants, Budgets: n.member.Budgets, AskVersion: n.member.AskVersion, Check: n.member.Placement.Check, SetExcluded: n.member.Service(true).SetExcluded,
 		Cluster: n.cluster, Replicas: n.replicas, Driver: n.member.Placing, Board: &n.member.Board, Reporter: n.member.Reporter, Election: c.ElectionTimeout,
@@ -336,7 +334,7 @@ func (n *Node) fail(err error) {
 	case n.failed <- err:
 	default: // one failure is enough
 	}
-	n.giveUp(err)
+	n.life.Cancel(err)
 }
 
 func (n *Node) serveListener(l ports.Listener) error {
@@ -417,8 +415,8 @@ func (n *Node) close() error {
 	if n.admin != nil {
 		n.admin.Close()
 	}
-	n.giveUp(ErrStopped)
-	n.followers.Wait()
+	n.life.Cancel(ErrStopped)
+	n.life.Stop()
 	if n.verifier != nil {
 		n.verifier.Close()
 	}

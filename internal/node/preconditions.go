@@ -25,11 +25,11 @@ const (
 	minRepairMembers = 3
 )
 
-// watchPreconditions tests the preconditions of each kind of recovery that the flags enable, until ctx ends.
-func (n *Node) watchPreconditions(ctx context.Context, o *Options) {
+// watchPreconditions tests the preconditions of each kind of recovery that the flags enable, until the node closes.
+func (n *Node) watchPreconditions(o *Options) {
 	c := o.Config
 	watch := func(interval time.Duration, probe func(context.Context) precondition.Results) {
-		n.followers.Go(func() { n.preconditions.Watch(ctx, n.log, interval, probe) })
+		n.life.Go(func(ctx context.Context) { n.preconditions.Watch(ctx, n.log, interval, probe) })
 	}
 	n.metrics.Registry.MustRegister(&n.preconditions)
 	n.measureSettings(c)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -84,7 +85,7 @@ func (n *Node) deleteSpentBackup(o *Options) error {
 	}
 	remove := func() { _ = o.StateFS.Remove(n.dir.SpentBackup()) } // after a failure, the next start deletes it
 	if disk, err := o.StateFS.GetDiskUsage(n.dir.State()); err == nil && disk.AvailBytes > 2*diskspace.Reserve(disk.TotalBytes, n.stateGate.stored()) {
-		n.followers.Go(remove)
+		n.life.Go(func(context.Context) { remove() })
 	} else {
 		remove()
 	}

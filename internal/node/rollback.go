@@ -63,8 +63,8 @@ func mayPut(request proto.Message) (puts bool) {
 	return puts
 }
 
-// guardRollback starts the check for a rollback, which runs until ctx ends.
-func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
+// guardRollback starts the check for a rollback, which runs until the node closes.
+func (n *Node) guardRollback(timeout time.Duration) {
 	if n.backups.store == nil {
 		return
 	}
@@ -73,6 +73,6 @@ func (n *Node) guardRollback(ctx context.Context, timeout time.Duration) {
 		Confirm: n.alarmBarrier.await, Revision: n.router.ClusterRevision, PeerChecked: n.member.PeerCheckedRollback,
 	})
 	n.rollback = rollbackGate{g, timeout}
-	n.followers.Go(func() { g.Run(ctx) })
+	n.life.Go(g.Run)
 	n.metrics.Flag("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.", g.Detected)
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -62,8 +62,7 @@ type Quota struct {
 	throttle *throttle
 	forecast retentionForecast
 
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	life *lifetime.Lifetime
 
 	// locksUsed is set by the first lock command. wake, of capacity 1, requests a check.
 	locksUsed atomic.Bool
@@ -75,8 +74,7 @@ type Quota struct {
 
 // StartQuota starts watching the quota. The caller must call Close.
 func StartQuota(c QuotaConfig) *Quota {
-	ctx, stop := context.WithCancel(context.Background())
-	w := &Quota{c: c, throttle: &throttle{quota: c.Bytes, size: c.Store.DBSize}, wake: make(chan struct{}, 1), stop: stop}
+	w := &Quota{c: c, throttle: &throttle{quota: c.Bytes, size: c.Store.DBSize}, wake: make(chan struct{}, 1)}
 	if !c.Always {
 		w.forecast.period, w.forecast.revisions = c.Period, c.Revisions
 		if c.Configured && c.Bytes > 0 {
@@ -84,15 +82,12 @@ func StartQuota(c QuotaConfig) *Quota {
 				"add --compact-near-quota, or size the quota for the retention", slog.Int64("quota_bytes", c.Bytes))
 		}
 	}
-	w.running.Go(func() { w.run(ctx) })
+	w.life = lifetime.Start(w.run)
 	return w
 }
 
 // Close stops the checks and waits for them. It is idempotent.
-func (w *Quota) Close() {
-	w.stop()
-	w.running.Wait()
-}
+func (w *Quota) Close() { w.life.Stop() }
 
 // QuotaStatus is the current state of a Quota.
 type QuotaStatus struct {

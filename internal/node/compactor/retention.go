@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -48,27 +48,22 @@ type RetentionConfig struct {
 // Retention compacts the history that is older than a period or a number of revisions.
 type Retention struct {
 	c    RetentionConfig
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 }
 
 // StartRetention starts compacting. The caller must call Close.
 func StartRetention(c RetentionConfig) *Retention {
-	ctx, stop := context.WithCancel(context.Background())
-	k := &Retention{c: c, stop: stop}
+	k := &Retention{c: c}
 	run := k.byPeriod
 	if c.Revisions > 0 {
 		run = k.byRevisions
 	}
-	k.wg.Go(func() { run(ctx) })
+	k.life = lifetime.Start(run)
 	return k
 }
 
 // Close stops the compaction and waits for it.
-func (k *Retention) Close() {
-	k.stop()
-	k.wg.Wait()
-}
+func (k *Retention) Close() { k.life.Stop() }
 
 // revisionSample is a revision that the store had reached at a time.
 type revisionSample struct {

@@ -101,11 +101,11 @@ func (s *Startup) awaitRepair(ctx context.Context, repairs *datadir.Repairs) err
 }
 
 // watchLateRepair stops the node if an unanswered request for its repair turns out to be admitted.
-func (s *Startup) watchLateRepair(ctx context.Context) {
+func (s *Startup) watchLateRepair() {
 	if s.lateRepair == nil {
 		return
 	}
-	s.c.Go(func() {
+	s.c.Life.Go(func(ctx context.Context) {
 		err := s.lateRepair.Inquire(ctx)
 		if ctx.Err() == nil {
 			s.c.Fail(cmp.Or(err, ErrRepairedLate))

@@ -14,12 +14,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
-// WatchRepairs does a running node's part of --auto-repair until ctx ends.
-func (s *Startup) WatchRepairs(ctx context.Context) error {
+// WatchRepairs starts a running node's part of --auto-repair.
+func (s *Startup) WatchRepairs() error {
 	if s.repairs == nil {
 		return nil
 	}
-	s.c.Go(func() {
+	s.c.Life.Go(func(ctx context.Context) {
 		sometimes, last := &rate.Sometimes{}, ""
 		for timing.Sleep(ctx, s.c.Flags.ElectionTimeout) {
 			err := s.finishRepairs()

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
@@ -40,8 +41,8 @@ type Config struct {
 	// new ones afterwards.
 	TakePeerListeners func() []ports.Listener
 	ListenPeers       func() error
-	// Go runs background work that the node waits for when it closes.
-	Go func(func())
+	// Life runs background work until the node closes.
+	Life *lifetime.Lifetime
 	// Fail stops the node.
 	Fail    func(error)
 	Waiting *metrics.Waiting
@@ -74,7 +75,6 @@ type Startup struct {
 func New(c Config) *Startup { return &Startup{c: c} }
 
 // OpenDir opens the data directory, after a repair or join if the node needs one. The caller must close the directory.
-// ctx also ends the background work that a repair leaves.
 func (s *Startup) OpenDir(ctx context.Context, migrate datadir.Migration) (*datadir.Dir, error) {
 	c := s.c.Flags
 	self, ok := c.InitialCluster[c.Name]
@@ -97,7 +97,7 @@ func (s *Startup) OpenDir(ctx context.Context, migrate datadir.Migration) (*data
 		return nil, err
 	}
 	s.dir = dir
-	s.watchLateRepair(ctx)
+	s.watchLateRepair()
 	return dir, nil
 }
 

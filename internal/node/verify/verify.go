@@ -16,6 +16,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
@@ -62,10 +63,8 @@ type RemoteHash func(ctx context.Context, node, shardID uint64, rev, floor int64
 
 // Verifier runs the corruption checks of one node.
 type Verifier struct {
-	c Config
-
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	c    Config
+	life *lifetime.Lifetime
 }
 
 // hashKind is one way to hash a shard, on this node and on another. Hashes of different kinds are not comparable.
@@ -75,19 +74,17 @@ type hashKind struct {
 }
 
 // New returns a verifier that runs no periodic check yet.
-func New(c Config) *Verifier { return &Verifier{c: c, stop: func() {}} }
+func New(c Config) *Verifier { return &Verifier{c: c, life: lifetime.New(context.Background())} }
 
 // Start starts the periodic checks. It compares each shard after every full interval, and each newly compacted shard
 // after every compacted interval. An interval of 0 turns its check off. The caller must call Close.
 func (v *Verifier) Start(full, compacted time.Duration) {
-	var ctx context.Context
-	ctx, v.stop = context.WithCancel(context.Background())
 	if full > 0 {
-		v.eachShard(ctx, full, func(id uint64, _ *shard.Data) { v.Check(ctx, id) })
+		v.eachShard(full, func(ctx context.Context, id uint64, _ *shard.Data) { v.Check(ctx, id) })
 	}
 	if compacted > 0 {
 		checked := make(map[uint64]int64)
-		v.eachShard(ctx, compacted, func(id uint64, d *shard.Data) {
+		v.eachShard(compacted, func(ctx context.Context, id uint64, d *shard.Data) {
 			maps.DeleteFunc(checked, func(id uint64, _ int64) bool { return v.c.Shards()[id] == nil })
 			floor := d.Store().Compacted()
 			if floor <= checked[id] {
@@ -101,13 +98,13 @@ func (v *Verifier) Start(full, compacted time.Duration) {
 }
 
 // eachShard calls fn at an interval for the shards that this node compares.
-func (v *Verifier) eachShard(ctx context.Context, interval time.Duration, fn func(uint64, *shard.Data)) {
-	v.wg.Go(func() {
+func (v *Verifier) eachShard(interval time.Duration, fn func(context.Context, uint64, *shard.Data)) {
+	v.life.Go(func(ctx context.Context) {
 		periodic.Run(ctx, interval, func() {
 			shards := v.c.Shards()
 			for _, id := range slices.Sorted(maps.Keys(shards)) {
 				if v.c.Compares(shards[id]) {
-					fn(id, shards[id])
+					fn(ctx, id, shards[id])
 				}
 			}
 		})
@@ -115,10 +112,7 @@ func (v *Verifier) eachShard(ctx context.Context, interval time.Duration, fn fun
 }
 
 // Close stops the periodic checks and waits for them.
-func (v *Verifier) Close() {
-	v.stop()
-	v.wg.Wait()
-}
+func (v *Verifier) Close() { v.life.Stop() }
 
 // Check compares the replicas of a shard, and raises an alarm if they differ. It reports whether all took part.
 func (v *Verifier) Check(ctx context.Context, id uint64) (all bool) {
