@@ -141,25 +141,22 @@ func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.
 
 // background runs work unless the service is closed, and then releases the caller's unit of limit.
 func (s *Service) background(limit *budget.Grant, work func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ctx.Err() != nil {
-		limit.Release()
-		return
-	}
-	s.tracking.Go(func() {
+	started := s.life.Go(func(context.Context) {
 		defer limit.Release()
 		work()
 	})
+	if !started {
+		limit.Release()
+	}
 }
 
 // persist runs a cleanup after a delay and retries it. It reports whether the cleanup has succeeded.
 func (s *Service) persist(delay time.Duration, key string, cleanup func(context.Context) error) bool {
 	for range cancelRetries {
-		if !timing.Sleep(s.ctx, delay) {
+		if !timing.Sleep(s.life.Context(), delay) {
 			return false
 		}
-		if s.cleanUp(s.ctx, key, cleanup) == nil {
+		if s.cleanUp(s.life.Context(), key, cleanup) == nil {
 			return true
 		}
 		delay = cancelPause

@@ -29,7 +29,7 @@ func (s *Service) detectDeadlocks() {
 	for {
 		select {
 		case <-beat.C:
-		case <-s.ctx.Done():
+		case <-s.life.Context().Done():
 			return
 		}
 		clients, waiting := s.blockingClients()
@@ -110,7 +110,7 @@ func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
+	ctx, cancel := context.WithTimeout(s.life.Context(), confirmTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	confirmed := make(map[deadlock.Place]*mvccpb.KeyValue, len(wanted))

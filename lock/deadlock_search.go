@@ -83,8 +83,8 @@ func (q *search) ask(clients []string) {
 	answers := make(chan answer, len(q.nodes))
 	for _, node := range q.nodes {
 		q.s.asking(node, true)
-		q.s.tracking.Go(func() {
-			waits, err := q.s.peers.Waits(q.s.ctx, node, clients)
+		q.s.life.Go(func(ctx context.Context) {
+			waits, err := q.s.peers.Waits(ctx, node, clients)
 			q.s.asking(node, false)
 			answers <- answer{node, waits, err}
 		})
@@ -102,7 +102,7 @@ func (q *search) ask(clients []string) {
 			}
 			continue
 		case <-late.C:
-		case <-q.s.ctx.Done():
+		case <-q.s.life.Context().Done():
 		}
 		break
 	}

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -28,7 +29,7 @@ func (s *Service) addWaiter(w *waiter) {
 	s.clients[w.client] = append(s.clients[w.client], w)
 	if !s.detecting {
 		s.detecting = true
-		s.tracking.Go(s.detectDeadlocks)
+		s.life.Go(func(context.Context) { s.detectDeadlocks() })
 	}
 }
 

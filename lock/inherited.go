@@ -50,7 +50,7 @@ func (t *ticket) passInherited(ctx context.Context) error {
 			if !timing.Sleep(ctx, min(pause, time.Until(t.deadline))) {
 				return ctx.Err()
 			}
-			pause, err = timing.Backoff(pause, minInheritedPause, maxInheritedPause), context.Cause(t.s.ctx)
+			pause, err = timing.Backoff(pause, minInheritedPause, maxInheritedPause), context.Cause(t.s.life.Context())
 		}
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
@@ -44,12 +45,8 @@ type Service struct {
 	// trying enforces maxTrying, by lock name.
 	trying fairGates
 
-	// ctx ends with the service, by stop.
-	ctx  context.Context //nolint:containedctx // the lifetime of what follows queues, which belongs to no call
-	stop context.CancelCauseFunc
-	// tracking counts the goroutines that follow queues, look out for deadlocks and ask other
-	// nodes.
-	tracking sync.WaitGroup
+	// life runs the trackers, the deadlock search and background cleanups. Close cancels it with mu held.
+	life *lifetime.Lifetime
 
 	mu sync.Mutex
 	// tracked are the queues that have a tracker; protected by mu, with what
@@ -106,7 +103,6 @@ type Config struct {
 
 // New returns a service over a node's keyspace.
 func New(c Config) *Service {
-	ctx, stop := context.WithCancelCause(context.Background())
 	b := adaptBackend(&c)
 	if c.ShardOf == nil {
 		c.ShardOf = func([]byte) uint64 { return 0 }
@@ -118,7 +114,8 @@ func New(c Config) *Service {
 		waiting: fairLimit(MaxWaiters), parked: fairLimit(maxParked), timed: fairLimit(maxTimed),
 		store: b.Store, node: b.Node, host: b.Host, peers: c.Peers, peerTimeout: c.Patience, now: c.Now, memory: c.Memory,
 		retrying: fairLimit(maxRetrying), shardOf: c.ShardOf, local: c.Local, limits: make(map[uint64]*shardLimits),
-		ctx: ctx, stop: stop, tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
+		life:    lifetime.New(context.Background()),
+		tracked: make(map[queueID]*tracker), clients: make(map[string][]*waiter), silent: make(map[uint64]bool),
 	}
 }
 
@@ -126,7 +123,7 @@ func New(c Config) *Service {
 // nothing of the service runs but calls, which the caller ends.
 func (s *Service) Close() {
 	s.mu.Lock()
-	s.stop(ErrClosed)
+	s.life.Cancel(ErrClosed)
 	s.mu.Unlock()
-	s.tracking.Wait()
+	s.life.Stop()
 }

@@ -39,7 +39,7 @@ func (s *Service) subscribe(prefix string, w *waiter) (leave func(), err error) 
 func (s *Service) acquireTracker(id queueID, w *waiter) (*tracker, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := context.Cause(s.ctx); err != nil {
+	if err := context.Cause(s.life.Context()); err != nil {
 		return nil, err
 	}
 	tr := s.tracked[id]
@@ -47,12 +47,12 @@ func (s *Service) acquireTracker(id queueID, w *waiter) (*tracker, error) {
 		var ctx context.Context
 		tr = &tracker{
 			s: s, queueID: id, waiters: make(map[string][]*waiter),
-			memory: reservation{from: s.memory}, payer: s.ctx,
+			memory: reservation{from: s.memory}, payer: s.life.Context(),
 			wake: make(chan struct{}, 1), reading: make(chan struct{}, 1), renewing: make(chan struct{}, 1),
 		}
-		ctx, tr.stop = context.WithCancel(s.ctx)
+		ctx, tr.stop = context.WithCancel(s.life.Context())
 		s.tracked[id] = tr
-		s.tracking.Go(func() { tr.run(ctx) })
+		s.life.Go(func(context.Context) { tr.run(ctx) })
 	}
 	s.endIdle(tr)
 	tr.users++

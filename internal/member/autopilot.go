@@ -37,10 +37,10 @@ var (
 func (m *Member) startAutopilot() {
 	policy := m.c.Autopilot
 	if policy.Admits || policy.RemoveAfter > 0 {
-		m.background.Go(func() { m.watchSilence(m.ctx) })
+		m.life.Go(m.watchSilence)
 	}
 	if policy.RemoveAfter > 0 {
-		m.background.Go(func() { m.removeDead(m.ctx) })
+		m.life.Go(m.removeDead)
 	}
 }
 

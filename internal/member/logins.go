@@ -1,6 +1,8 @@
 package member
 
 import (
+	"context"
+
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/logins"
 )
@@ -47,5 +49,5 @@ func (m *Member) acceptTokens() {
 	stored := m.Roster.system.Tokens()
 	stored.Open(ttl)
 	m.acceptsTokens.Store(true)
-	m.background.Go(func() { stored.Maintain(m.ctx, m.Cluster) })
+	m.life.Go(func(ctx context.Context) { stored.Maintain(ctx, m.Cluster) })
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/node/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -70,10 +70,7 @@ type Member struct {
 	// removed is set when the member learns of its removal.
 	removed atomic.Bool
 
-	// ctx ends the background goroutines.
-	ctx        context.Context //nolint:containedctx // lives as long as the member
-	stop       context.CancelFunc
-	background sync.WaitGroup
+	life *lifetime.Lifetime
 }
 
 // New reads the member records from the state store.
@@ -91,7 +88,7 @@ func New(c Config) (*Member, error) {
 	m.Budgets = budget.NewSet(c.Limits)
 	m.Delivery = delivery.NewNode(m.Budgets)
 	m.Placement = m.newPlacement()
-	m.ctx, m.stop = context.WithCancel(context.Background())
+	m.life = lifetime.New(context.Background())
 	return m, nil
 }
 
@@ -143,8 +140,7 @@ func (m *Member) Removed() bool { return m.removed.Load() }
 // Close stops whatever has started, and closes the network and the hosts. The state store stays open.
 func (m *Member) Close() {
 	m.Placement.StopDrivers()
-	m.stop()
-	m.background.Wait()
+	m.life.Stop()
 	m.Placement.Close()
 	if m.Router != nil {
 		m.Tenants.Close()

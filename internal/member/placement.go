@@ -17,7 +17,8 @@ func (m *Member) newPlacement() control.Service {
 		Observer:     m.c.Observer, Heartbeat: m.c.Heartbeat, Election: m.c.Election, Timeout: m.c.Timeout,
 		ReshardSpacing: m.c.ReshardSpacing, CheckSpace: m.c.CheckSpace, Space: m.c.Space, ReshardStep: m.c.Hooks.ReshardStep,
 		ManualLeaders: m.c.Hooks.ManualLeaders, ManualPlacement: m.c.Hooks.ManualPlacement,
-		Go: m.background.Go, Reschedule: hooked(m.c.Hooks.Reschedule, runtime.Gosched), Fail: m.c.Fail, Log: m.log,
+		Go:         func(task func()) bool { return m.life.Go(func(context.Context) { task() }) },
+		Reschedule: hooked(m.c.Hooks.Reschedule, runtime.Gosched), Fail: m.c.Fail, Log: m.log,
 	})
 }
 

@@ -50,7 +50,7 @@ func (m *Member) StartSystem() (err error) {
 		Detoured: m.detoured, RoundTrip: m.roundTrip, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
 	})
 	m.handle(remote.Server{System: m.Cluster.Here()})
-	m.background.Go(func() { m.followMembers(m.ctx) })
+	m.life.Go(m.followMembers)
 	return nil
 }
 
@@ -99,7 +99,7 @@ func (m *Member) startData() error {
 	if m.Resharding != nil {
 		return nil
 	}
-	m.Placement.WatchSpace(m.ctx)
+	m.Placement.WatchSpace(m.life.Context())
 	if err := m.Replicas.Start(); err != nil {
 		return err
 	}
@@ -118,8 +118,8 @@ func (m *Member) StartRouter() {
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
 	})
-	m.background.Go(func() { m.Router.KeepResolved(m.ctx) })
-	m.background.Go(func() { m.saveResolved(m.ctx) })
+	m.life.Go(m.Router.KeepResolved)
+	m.life.Go(m.saveResolved)
 	m.Placement.Connect(m.Router)
 	m.startTenants()
 	m.startUsage()
@@ -131,16 +131,16 @@ func (m *Member) Run(ctx context.Context) error {
 		m.log.Warn("serializable reads may return older revisions than before the restart", slog.String("error", err.Error()))
 	}
 	m.logHold()
-	m.Placement.Run(m.ctx)
+	m.Placement.Run(m.life.Context())
 	m.startAutopilot()
-	m.background.Go(func() { m.changeToken(m.ctx) })
-	m.background.Go(func() { m.announceZone(m.ctx, m.record()) })
-	m.background.Go(func() { m.handOverWhenLeaving(m.ctx) })
+	m.life.Go(m.changeToken)
+	m.life.Go(func(ctx context.Context) { m.announceZone(ctx, m.record()) })
+	m.life.Go(m.handOverWhenLeaving)
 	if err := m.awaitShapes(ctx); err != nil {
 		return err
 	}
 	s := &sweeping{compacted: m.Cluster.Compacted, sweep: hooked(m.c.Hooks.Sweep, m.Router.SweepTo), log: m.log}
-	m.background.Go(func() { s.run(m.ctx) })
+	m.life.Go(s.run)
 	return nil
 }
 

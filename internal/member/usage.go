@@ -32,7 +32,7 @@ func (m *Member) startUsage() {
 			return remote.CallUsage(ctx, m.Network, node, request)
 		},
 	})
-	m.background.Go(func() { m.Usage.Run(m.ctx) })
+	m.life.Go(m.Usage.Run)
 }
 
 // shardsToScan lists each shard's leader first, because a follower may lag.

@@ -21,13 +21,15 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 		switch {
 		case err == nil:
 			pause = firstPause
-			m.wg.Go(func() { m.accept(conn) })
+			if !m.spawn(func() { m.accept(conn) }) {
+				_ = conn.Close() // the mesh is closing
+			}
 			continue
 		case errors.Is(err, net.ErrClosed):
 			return
 		}
 		m.cfg.Log.Error("cannot accept peer connection", slog.String("address", l.Addr().String()), slog.String("error", err.Error()))
-		if !timing.Sleep(m.ctx, pause) {
+		if !timing.Sleep(m.life.Context(), pause) {
 			return
 		}
 		pause = timing.Backoff(pause, firstPause, longestPause)
@@ -37,7 +39,7 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 // accept shakes hands on a connection and serves its stream.
 func (m *Mesh) accept(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
-	g, err := m.answer(m.ctx, conn)
+	g, err := m.answer(m.life.Context(), conn)
 	m.unproved.done(conn)
 	if err != nil {
 		return
@@ -48,7 +50,7 @@ func (m *Mesh) accept(conn net.Conn) {
 	}
 	ctx, cancel := context.WithCancel(g.key.Valid) // so no message is handled after the key is dropped
 	defer cancel()
-	unhook := context.AfterFunc(m.ctx, cancel)
+	unhook := context.AfterFunc(m.life.Context(), cancel)
 	defer unhook()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()

@@ -78,7 +78,7 @@ func (m *Mesh) judgeAddress(ctx context.Context, conn net.Conn, g *greeting) *de
 		if !m.warned.allow(who) {
 			return nil
 		}
-		m.wg.Go(func() { // DNS must not delay a caller that is admitted anyway
+		m.spawn(func() { // DNS must not delay a caller that is admitted anyway
 			if err := m.matchAddress(ctx, cert, from); err != nil && ctx.Err() == nil {
 				about(addressRemedy+"; if no node logs this warning, enforce the check with --peer-verify-client-san", err).
 					Warn("admitted a peer whose certificate does not name its address")

@@ -6,9 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync"
 	"syscall"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 // channel is the caller's end of a stream that was let in.
@@ -17,15 +18,12 @@ type channel struct {
 
 	// process is the other side's Hello.Process.
 	process string
-	// ctx ends with the stream, for the cause given to cancel.
-	ctx    context.Context //nolint:containedctx // the stream's
-	cancel context.CancelCauseFunc
+	// life is canceled when the stream ends, with the reason as its cause. It runs the heartbeats.
+	life *lifetime.Lifetime
 	// silence fires when the other side has said nothing for too long.
 	silence *time.Timer
 	// unhook lets go of the mesh's context.
 	unhook func() bool
-	// beating is done when this side says no more that it lives.
-	beating sync.WaitGroup
 }
 
 // open opens a stream to a node. ctx bounds the stream's life. errNoListener says that nobody
@@ -44,7 +42,7 @@ func (m *Mesh) open(ctx context.Context, g greeting) (*channel, error) {
 		}
 		nobody = nobody && errors.Is(err, syscall.ECONNREFUSED)
 		errs = errors.Join(errs, fmt.Errorf("%s: %w", u, err))
-		if ctx.Err() != nil || m.ctx.Err() != nil {
+		if ctx.Err() != nil || m.life.Context().Err() != nil {
 			return nil, errClosed
 		}
 	}
@@ -61,13 +59,12 @@ func (m *Mesh) openAt(ctx context.Context, u string, g greeting) (*channel, erro
 	if err != nil {
 		return nil, err
 	}
-	ch := &channel{}
-	ch.ctx, ch.cancel = context.WithCancelCause(ctx)
-	ch.unhook = context.AfterFunc(m.ctx, func() { ch.cancel(errClosed) })
-	ch.silence = time.AfterFunc(m.cfg.handshake(), func() { ch.cancel(errSlow) })
+	ch := &channel{life: lifetime.New(ctx)}
+	ch.unhook = context.AfterFunc(m.life.Context(), func() { ch.life.Cancel(errClosed) })
+	ch.silence = time.AfterFunc(m.cfg.handshake(), func() { ch.life.Cancel(errSlow) })
 	err = withAdvice(m.connect(ch, e, g))
-	if err != nil && ch.ctx.Err() != nil {
-		err = context.Cause(ch.ctx)
+	if err != nil && ch.life.Context().Err() != nil {
+		err = context.Cause(ch.life.Context())
 	}
 	if err == nil && !ch.silence.Stop() {
 		err = errSlow
@@ -77,19 +74,19 @@ func (m *Mesh) openAt(ctx context.Context, u string, g greeting) (*channel, erro
 		return nil, err
 	}
 	ch.watchSilence()
-	ch.beating.Go(func() { ch.beat(ch.ctx) })
+	ch.life.Go(ch.beat)
 	return ch, nil
 }
 
 // watchSilence ends the stream when no byte has arrived for the timeout.
 func (ch *channel) watchSilence() {
-	ch.silence = time.AfterFunc(ch.timeout, func() { ch.cancel(errSilent) })
+	ch.silence = time.AfterFunc(ch.timeout, func() { ch.life.Cancel(errSilent) })
 	ch.extend = func() { ch.silence.Reset(ch.timeout) }
 }
 
 // connect shakes hands on a new connection.
 func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
-	conn, err := m.dial(ch.ctx, e)
+	conn, err := m.dial(ch.life.Context(), e)
 	if err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
@@ -97,7 +94,7 @@ func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 	if g.seen == nil {
 		g.seen = new(decision)
 	}
-	release := bound(ch.ctx, conn)
+	release := bound(ch.life.Context(), conn)
 	if err := m.call(conn, g); err != nil {
 		release()
 		return err
@@ -106,8 +103,8 @@ func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 		return errSlow
 	}
 	ch.process = g.seen.Process
-	unhook := context.AfterFunc(g.seen.key.Valid, func() { ch.cancel(errKeyDropped) })
-	context.AfterFunc(ch.ctx, func() {
+	unhook := context.AfterFunc(g.seen.key.Valid, func() { ch.life.Cancel(errKeyDropped) })
+	context.AfterFunc(ch.life.Context(), func() {
 		unhook()
 		_ = conn.Close()
 	})
@@ -167,8 +164,8 @@ func (ch *channel) send(b []byte) error {
 
 // cause prefers the reason for which the stream was given up.
 func (ch *channel) cause(err error) error {
-	if ch.ctx.Err() != nil {
-		return context.Cause(ch.ctx)
+	if ch.life.Context().Err() != nil {
+		return context.Cause(ch.life.Context())
 	}
 	return err
 }
@@ -177,9 +174,9 @@ func (ch *channel) cause(err error) error {
 func (ch *channel) close() {
 	ch.silence.Stop()
 	ch.unhook()
-	ch.cancel(errClosed)
+	ch.life.Cancel(errClosed)
 	if ch.stream != nil {
 		_ = ch.conn.Close()
 	}
-	ch.beating.Wait()
+	ch.life.Stop()
 }

@@ -85,7 +85,7 @@ type link struct {
 
 func newLink(m *Mesh, node uint64) *link {
 	l := &link{m: m, node: node, report: reporter{m: m, node: node}, work: make(chan struct{}, 1), sent: make(map[uint64]*call)}
-	l.ctx, l.cancel = context.WithCancel(m.ctx)
+	l.ctx, l.cancel = context.WithCancel(m.life.Context())
 	return l
 }
 
@@ -216,7 +216,7 @@ func (l *link) converse(ch *channel) error {
 		for {
 			for b := l.batch(); b != nil; b = l.batch() {
 				if err := ch.send(b); err != nil {
-					ch.cancel(err)
+					ch.life.Cancel(err)
 					return
 				}
 			}
@@ -225,13 +225,13 @@ func (l *link) converse(ch *channel) error {
 				runtime.Gosched() // what else calls now goes in one message
 			case <-pings.C:
 				l.ping()
-			case <-ch.ctx.Done():
+			case <-ch.life.Context().Done():
 				return
 			}
 		}
 	})
-	sending.Go(func() { l.m.keepStreams(ch.ctx, l.node) })
-	sending.Go(func() { l.m.probeConnections(ch.ctx, l.node) })
+	sending.Go(func() { l.m.keepStreams(ch.life.Context(), l.node) })
+	sending.Go(func() { l.m.probeConnections(ch.life.Context(), l.node) })
 	defer sending.Wait()
 	defer ch.close()
 	for {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 // Config says who a node is, whom it lets in and where it finds the others.
@@ -125,9 +127,9 @@ type Handler func(ctx context.Context, from uint64, request []byte) (answer []by
 
 // Mesh connects a node to all others. Its methods may be called from any goroutine.
 type Mesh struct {
-	cfg    Config
-	ctx    context.Context //nolint:containedctx // lives as long as the mesh
-	cancel context.CancelFunc
+	cfg Config
+	// life runs the goroutines of links, listeners, pooled streams and lookups.
+	life *lifetime.Lifetime
 	// process is this mesh's Hello.Process, and duplicates limits the log of second processes.
 	process    string
 	duplicates rate.Sometimes
@@ -138,8 +140,6 @@ type Mesh struct {
 	warned     throttle
 	pool       pool
 	names      names
-	// wg counts the goroutines of links, listeners, pooled streams and lookups.
-	wg sync.WaitGroup
 
 	mu sync.Mutex
 	// The fields below are protected by mu.
@@ -183,7 +183,7 @@ func New(cfg Config) *Mesh {
 		process:    rand.Text(), duplicates: rate.Sometimes{Interval: rejectionLogInterval},
 		names: names{running: make(map[string]*lookup), cached: make(map[string][]string)},
 	}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.life = lifetime.New(context.Background())
 	return m
 }
 
@@ -203,7 +203,7 @@ func (m *Mesh) Serve(l net.Listener, secure func(net.Listener) (net.Listener, er
 		return errors.Join(errClosed, l.Close())
 	}
 	m.listeners = append(m.listeners, l)
-	m.wg.Go(func() { m.acceptFrom(l) })
+	m.spawn(func() { m.acceptFrom(l) })
 	return nil
 }
 
@@ -248,20 +248,13 @@ func (m *Mesh) link(node uint64) *link {
 	if l == nil && !m.closed && node != m.cfg.Node {
 		l = newLink(m, node)
 		m.links[node] = l
-		m.wg.Go(l.run)
+		m.spawn(l.run)
 	}
 	return l
 }
 
 // spawn runs fn in a goroutine that Close waits for. It returns false if the mesh is closed.
-func (m *Mesh) spawn(fn func()) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.closed {
-		m.wg.Go(fn)
-	}
-	return !m.closed
-}
+func (m *Mesh) spawn(fn func()) bool { return m.life.Go(func(context.Context) { fn() }) }
 
 // Reach has the node be reached before the first call.
 func (m *Mesh) Reach(node uint64) { m.link(node) }
@@ -304,12 +297,12 @@ func (m *Mesh) Close() {
 	m.closed = true
 	listeners := m.listeners
 	m.mu.Unlock()
-	m.cancel()
+	m.life.Cancel(nil)
 	for _, l := range listeners {
 		_ = l.Close() // nobody is let in any more in any case
 	}
 	m.unproved.closeAll()
-	m.wg.Wait()
+	m.life.Stop()
 }
 
 // reporter tells of trouble with a node once, until it changes or is over.
@@ -339,7 +332,7 @@ func (r *reporter) report(err error) {
 	if errors.As(err, &refused) {
 		key = string(refused.Kind) + refused.Text
 	}
-	if r.last == key || r.m.ctx.Err() != nil {
+	if r.last == key || r.m.life.Context().Err() != nil {
 		return
 	}
 	r.last = key

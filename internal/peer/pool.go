@@ -27,7 +27,7 @@ func (p *pool) acquire(r route) (s *pooled, shared bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.streams[r] {
-		if c.ctx.Err() == nil && (s == nil || c.users < s.users) {
+		if c.life.Context().Err() == nil && (s == nil || c.users < s.users) {
 			s = c
 		}
 	}
@@ -43,8 +43,8 @@ func (p *pool) release(r route, s *pooled) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.users--
-	if s.users == 0 && slices.ContainsFunc(p.streams[r], func(c *pooled) bool { return c != s && c.ctx.Err() == nil }) {
-		s.cancel(errClosed)
+	if s.users == 0 && slices.ContainsFunc(p.streams[r], func(c *pooled) bool { return c != s && c.life.Context().Err() == nil }) {
+		s.life.Cancel(errClosed)
 	}
 }
 
@@ -81,7 +81,7 @@ func (p *pool) closeIf(node uint64, match func(*pooled) bool) {
 		}
 		for _, s := range streams {
 			if match(s) {
-				s.cancel(errClosed)
+				s.life.Cancel(errClosed)
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func (m *Mesh) openPooled(ctx context.Context, r route) (*pooled, error) {
 	watch := func() {
 		defer discard()
 		_, err := ch.receive() // the peer sends only heartbeats
-		ch.cancel(err)
+		ch.life.Cancel(err)
 		m.logEnd(r, carriesMessages, "outbound", err)
 	}
 	if !detach() || !m.spawn(watch) {

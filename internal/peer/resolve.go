@@ -82,7 +82,7 @@ func (m *Mesh) lookUp(ctx context.Context, host string, uncached bool) ([]string
 		return cached, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("look up %s: %w", host, context.Cause(ctx))
-	case <-m.ctx.Done():
+	case <-m.life.Context().Done():
 		return nil, errClosed
 	}
 }
@@ -100,7 +100,7 @@ func (m *Mesh) startLookup(host string) (l *lookup, cached []string) {
 	n.running[host] = l
 	m.spawn(func() {
 		defer close(l.done)
-		ctx, cancel := context.WithTimeout(m.ctx, lookupTimeout)
+		ctx, cancel := context.WithTimeout(m.life.Context(), lookupTimeout)
 		defer cancel()
 		if l.ips, l.err = m.cfg.Resolver.LookupHost(ctx, host); l.err == nil && len(l.ips) == 0 {
 			l.err = errUnknown

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 // trickle reads 1,000 bytes per second.
@@ -48,12 +50,12 @@ func TestSlowResponseArrives(t *testing.T) {
 		near, far := net.Pipe()
 		defer near.Close()
 		go m.stream(far, 1).send(make([]byte, 100_000))
-		ch := &channel{stream: m.stream(trickle{near}, 2)}
-		ch.ctx, ch.cancel = context.WithCancelCause(t.Context())
+		ch := &channel{stream: m.stream(trickle{near}, 2), life: lifetime.New(t.Context())}
+		defer ch.life.Stop()
 		ch.watchSilence()
-		if _, err := ch.receive(); err != nil || ch.ctx.Err() != nil {
-			t.Errorf("receive: %v; stream: %v", err, context.Cause(ch.ctx))
+		if _, err := ch.receive(); err != nil || ch.life.Context().Err() != nil {
+			t.Errorf("receive: %v; stream: %v", err, context.Cause(ch.life.Context()))
 		}
-		<-ch.ctx.Done() // silence still ends the stream
+		<-ch.life.Context().Done() // silence still ends the stream
 	})
 }

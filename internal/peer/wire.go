@@ -111,7 +111,7 @@ func (w *Wire) Connect(ctx context.Context, node uint64) (*Messages, error) {
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	s.release = sync.OnceFunc(func() {
 		if s.sending.Load() > 0 {
-			stream.cancel(errClosed) // nothing else interrupts a write
+			stream.life.Cancel(errClosed) // nothing else interrupts a write
 		}
 		w.m.pool.release(r, stream)
 	})
@@ -160,13 +160,13 @@ func (w *Wire) ConnectSnapshot(ctx context.Context, node uint64) (*Snapshot, err
 		for {
 			b, err := ch.receive()
 			if err != nil {
-				ch.cancel(err)
+				ch.life.Cancel(err)
 				w.m.logEnd(route{node, w.host}, carriesSnapshot, "outbound", err)
 				return
 			}
 			select {
 			case s.taken <- bytes.Equal(b, acknowledgement(true)):
-			case <-ch.ctx.Done():
+			case <-ch.life.Context().Done():
 				return
 			}
 		}
@@ -177,7 +177,7 @@ func (w *Wire) ConnectSnapshot(ctx context.Context, node uint64) (*Snapshot, err
 // Send hands over one part and returns when the other node has taken it, so that a
 // snapshot whose last part was sent is whole over there.
 func (s *Snapshot) Send(frame []byte) error {
-	t := time.AfterFunc(snapshotTimeout, func() { s.ch.cancel(errSilent) })
+	t := time.AfterFunc(snapshotTimeout, func() { s.ch.life.Cancel(errSilent) })
 	defer t.Stop()
 	if err := s.ch.send(frame); err != nil {
 		return fmt.Errorf("send snapshot: %w", err)
@@ -185,7 +185,7 @@ func (s *Snapshot) Send(frame []byte) error {
 	taken, ok := <-s.taken
 	switch {
 	case !ok:
-		return fmt.Errorf("send snapshot: %w", context.Cause(s.ch.ctx))
+		return fmt.Errorf("send snapshot: %w", context.Cause(s.ch.life.Context()))
 	case !taken:
 		return errChunk
 	}

@@ -24,6 +24,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/raft/raftid"
 	"github.com/latchkey-db/latchkey/internal/raft/transport"
@@ -120,8 +121,7 @@ type Host struct {
 	// gatherer proposes several shards' batches in one Raft step.
 	gatherer gatherer
 
-	stop chan struct{}
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 
 	mu sync.Mutex
 	// replicas by shard, protected by mu.
@@ -156,14 +156,14 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 		origin:   binary.BigEndian.Uint64(seed[:]),
 		turns:    turns{run: startTurn, last: new(turn)},
 		gatherer: gatherer{yield: runtime.Gosched},
-		stop:     make(chan struct{}),
+		life:     lifetime.New(context.Background()),
 		replicas: make(map[uint64]*Replica),
 		early:    make(map[member]Leader),
 	}
 	if err := prepareLog(cfg); err != nil {
 		return nil, fmt.Errorf("open %s log: %w", cfg.Name, err)
 	}
-	h.durable = transport.NewDurableLogs(h.stop)
+	h.durable = transport.NewDurableLogs(h.life.Context().Done())
 	h.transport = h.newTransport()
 	logs := &logFactory{cfg: cfg, durable: h.durable}
 	nh, err := dragonboat.NewNodeHost(h.nodeHostConfig(logs))
@@ -174,9 +174,8 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 		return nil, fmt.Errorf("open %s log in %s: %w", cfg.Name, cfg.Dir, err)
 	}
 	h.nh, h.logs = nh, logs.store
-	h.wg.Add(2)
-	go h.dispatch()
-	go h.tick()
+	h.life.Go(h.dispatch)
+	h.life.Go(h.tick)
 	return h, nil
 }
 
@@ -448,11 +447,10 @@ func (h *Host) replica(m member, l Leader) *Replica {
 }
 
 // dispatch delivers dragonboat's leader reports to the replicas.
-func (h *Host) dispatch() {
-	defer h.wg.Done()
+func (h *Host) dispatch(ctx context.Context) {
 	for {
 		select {
-		case <-h.stop:
+		case <-ctx.Done():
 			return
 		case <-h.events.ready:
 		}
@@ -470,13 +468,12 @@ func (h *Host) dispatch() {
 const LeadershipTick = 200 * time.Millisecond
 
 // tick drives the replicas' periodic work: Leadership.Tick, snapshot cleanup and log compaction.
-func (h *Host) tick() {
-	defer h.wg.Done()
+func (h *Host) tick(ctx context.Context) {
 	t := time.NewTicker(LeadershipTick)
 	defer t.Stop()
 	for {
 		select {
-		case <-h.stop:
+		case <-ctx.Done():
 			return
 		case <-t.C:
 		}
@@ -513,8 +510,7 @@ func (h *Host) receive(part raftpb.Chunk, store raftio.ChunkHandler) bool {
 // Close stops all replicas and closes the log. Calls that wait get ErrStopped or
 // ErrTimeout.
 func (h *Host) Close() {
-	close(h.stop)
-	h.wg.Wait()
+	h.life.Stop()
 	h.mu.Lock()
 	replicas := h.replicas
 	h.replicas = nil

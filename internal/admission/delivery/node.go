@@ -65,7 +65,7 @@ func (n *Node) queueUsage() budget.Usage {
 	n.mu.Lock()
 	for s := range n.streams {
 		if held := s.queued.Load(); held > 0 {
-			clients = append(clients, budget.ClientUsage{Client: budget.ClientOf(s.ctx), Held: held})
+			clients = append(clients, budget.ClientUsage{Client: budget.ClientOf(s.life.Context()), Held: held})
 		}
 	}
 	n.mu.Unlock()
@@ -75,7 +75,7 @@ func (n *Node) queueUsage() budget.Usage {
 func (n *Node) add(s *Stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	account := budget.ClientOf(s.ctx).Account()
+	account := budget.ClientOf(s.life.Context()).Account()
 	if n.accounts[account] == nil {
 		n.accounts[account] = new(atomic.Int64)
 		n.clients.Add(1)
@@ -88,7 +88,7 @@ func (n *Node) remove(s *Stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if delete(n.streams, s); s.siblings.Add(-1) == 0 {
-		delete(n.accounts, budget.ClientOf(s.ctx).Account())
+		delete(n.accounts, budget.ClientOf(s.life.Context()).Account())
 		n.clients.Add(-1)
 	}
 }

@@ -17,9 +17,9 @@ const (
 func (s *Stream) Schedule(step func(small bool) (bytes int, ok bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.steps = append(s.steps, step); !s.running {
-		s.running = true
-		s.stepping.Go(s.runSteps)
+	s.steps = append(s.steps, step)
+	if !s.running {
+		s.running = s.life.Go(s.runSteps)
 	}
 }
 
@@ -34,7 +34,7 @@ func (s *Stream) Recheck() {
 // Taken says that the last step's batches have left the queues. The next step starts after they have been sent.
 func (s *Stream) Taken() { s.taken.Store(true) }
 
-func (s *Stream) runSteps() {
+func (s *Stream) runSteps(ctx context.Context) {
 	for step := s.nextStep(); step != nil; step = s.nextStep() {
 		var grant budget.Grant
 		if bytes, reserved := s.runStep(step, &grant); bytes > 0 {
@@ -42,7 +42,7 @@ func (s *Stream) runSteps() {
 			s.setReserved(reserved)
 			select {
 			case <-s.settled:
-			case <-s.ctx.Done():
+			case <-ctx.Done():
 			}
 			s.setReserved(false)
 		}
@@ -54,7 +54,8 @@ func (s *Stream) runSteps() {
 func (s *Stream) nextStep() (step func(bool) (int, bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running = len(s.steps) > 0 && s.ctx.Err() == nil; s.running {
+	s.running = len(s.steps) > 0 && s.life.Context().Err() == nil
+	if s.running {
 		step, s.steps[0], s.steps = s.steps[0], nil, s.steps[1:]
 	}
 	return step
@@ -66,12 +67,12 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 	var wait memoryWait
 	defer wait.abandon()
 	for {
-		turn, err := s.node.history.Acquire(s.ctx, 1)
+		turn, err := s.node.history.Acquire(s.life.Context(), 1)
 		if err != nil {
 			return 0, false
 		}
 		if !reserved && !s.feed && s.Admit(batchBytes) {
-			*grant, reserved = s.node.events.TryAcquire(s.ctx, stepBytes)
+			*grant, reserved = s.node.events.TryAcquire(s.life.Context(), stepBytes)
 		}
 		bytes, ok := step(!reserved && !s.feed)
 		if turn.Release(); ok {
@@ -97,7 +98,7 @@ type memoryWait struct {
 }
 
 func (s *Stream) awaitMemory() memoryWait {
-	ctx, cancel := context.WithCancel(s.ctx)
+	ctx, cancel := context.WithCancel(s.life.Context())
 	granted := make(chan budget.Grant, 1)
 	go func() {
 		defer close(granted)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 const (
@@ -29,10 +30,10 @@ type Conn interface {
 // Stream is the account of one client stream or feed. It implements mvcc.Pacer. One goroutine calls Retain, Settle,
 // Send and Close; the other methods are safe for concurrent use.
 type Stream struct {
-	node   *Node
-	ctx    context.Context //nolint:containedctx // the stream's lifetime and client
-	cancel context.CancelFunc
-	conn   Conn
+	node *Node
+	// life runs the steps. Its context identifies the client.
+	life *lifetime.Lifetime
+	conn Conn
 	// feed is set if the stream serves all clients of another node.
 	feed bool
 	// siblings counts the streams of the same client.
@@ -45,9 +46,8 @@ type Stream struct {
 	charged atomic.Bool
 	stall   stall
 	// taken is set between Taken and the next Settle, which then signals settled.
-	taken    atomic.Bool
-	settled  chan struct{}
-	stepping sync.WaitGroup
+	taken   atomic.Bool
+	settled chan struct{}
 	// recheck has room for one signal from Recheck.
 	recheck chan struct{}
 	// retained is the number of watchers that Retain has acquired, in grants.
@@ -67,8 +67,7 @@ type Stream struct {
 
 // NewStream returns a stream for the client of ctx. conn may be nil.
 func (n *Node) NewStream(ctx context.Context, conn Conn) *Stream {
-	s := &Stream{node: n, conn: conn, settled: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
-	s.ctx, s.cancel = context.WithCancel(ctx)
+	s := &Stream{node: n, life: lifetime.New(ctx), conn: conn, settled: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
 	n.add(s)
 	return s
 }
@@ -96,8 +95,7 @@ func From(ctx context.Context) *Stream {
 
 // Close drops the waiting steps and waits for a running one. The stream's watchers must have been closed.
 func (s *Stream) Close() {
-	s.cancel()
-	s.stepping.Wait()
+	s.life.Stop()
 	s.Settle()
 	for i := range s.grants {
 		s.grants[i].Release()
@@ -112,7 +110,7 @@ func (s *Stream) Retain(bytes int64) error {
 		return nil
 	}
 	more := max(bytes/watcherBytes+1-s.retained, s.retained/8)
-	grant, err := s.node.watchers.Acquire(s.ctx, more)
+	grant, err := s.node.watchers.Acquire(s.life.Context(), more)
 	if err == nil {
 		s.retained, s.grants = s.retained+more, append(s.grants, grant)
 	}
@@ -132,7 +130,7 @@ func (s *Stream) Admit(bytes int) bool {
 
 // Roomy reports whether the events budget has room for a large batch. It reserves nothing.
 func (s *Stream) Roomy() bool {
-	grant, ok := s.node.events.TryAcquire(s.ctx, stepBytes)
+	grant, ok := s.node.events.TryAcquire(s.life.Context(), stepBytes)
 	grant.Release()
 	return ok
 }
@@ -176,7 +174,7 @@ func (s *Stream) Send(bytes int, send func() error) error {
 // acquireMessage waits for the budget, unless the stream has or gets a grant for history. That grant is released
 // only after further sends, so waiting with it could deadlock.
 func (s *Stream) acquireMessage(bytes int64) (budget.Grant, error) {
-	ctx, cancel := context.WithCancel(s.ctx)
+	ctx, cancel := context.WithCancel(s.life.Context())
 	defer cancel()
 	s.mu.Lock()
 	reserved := s.reserved
@@ -188,7 +186,7 @@ func (s *Stream) acquireMessage(bytes int64) (budget.Grant, error) {
 	}
 	grant, err := s.node.acquire(ctx, bytes)
 	if err != nil {
-		return grant, context.Cause(s.ctx)
+		return grant, context.Cause(s.life.Context())
 	}
 	return grant, nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -48,9 +49,7 @@ type Enforcer struct {
 	// busy holds the periodic calls in flight, so that a slow peer builds no queue.
 	busy map[task]bool
 
-	ctx  context.Context //nolint:containedctx // lives as long as the enforcer
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 }
 
 // task is the measurement of a shard, or the delivery of demand to a node.
@@ -67,18 +66,13 @@ type table struct {
 func Start(c Config) *Enforcer {
 	e := &Enforcer{c: c, meters: make(map[Replica]*meter), busy: make(map[task]bool)}
 	e.table.Store(new(table))
-	e.ctx, e.stop = context.WithCancel(context.Background())
-	e.wg.Go(func() { periodic.Run(e.ctx, interval, e.tick) })
+	e.life = lifetime.New(context.Background())
+	e.life.Go(func(ctx context.Context) { periodic.Run(ctx, interval, e.tick) })
 	return e
 }
 
 // Close stops the enforcer.
-func (e *Enforcer) Close() {
-	e.mu.Lock()
-	e.stop()
-	e.mu.Unlock()
-	e.wg.Wait()
-}
+func (e *Enforcer) Close() { e.life.Stop() }
 
 // current returns the table of the latest system state.
 func (e *Enforcer) current() *table {
@@ -125,12 +119,9 @@ func (e *Enforcer) newAccount(prefix []byte) *account {
 
 // spawn runs fn in a goroutine that Close waits for.
 func (e *Enforcer) spawn(fn func(context.Context)) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.ctx.Err() != nil {
+	if !e.life.Go(fn) {
 		return raft.ErrStopped
 	}
-	e.wg.Go(func() { fn(e.ctx) })
 	return nil
 }
 
@@ -143,7 +134,7 @@ func (e *Enforcer) tick() {
 	e.ageUnreportedLocked()
 	maps.DeleteFunc(e.meters, func(_ Replica, m *meter) bool { return m.expire() })
 	for shard, accounts := range shards {
-		e.startLocked(task{shard: shard}, func() { e.poll(e.ctx, shard, accounts) })
+		e.startLocked(task{shard: shard}, func(ctx context.Context) { e.poll(ctx, shard, accounts) })
 	}
 	r := request{Node: e.c.Self}
 	for _, a := range t.accounts {
@@ -155,8 +146,8 @@ func (e *Enforcer) tick() {
 	}
 	for node := range e.c.State().Nodes {
 		if node != e.c.Self && len(r.Demand) > 0 {
-			e.startLocked(task{node: node}, func() {
-				ctx, cancel := context.WithTimeout(e.ctx, pollTimeout)
+			e.startLocked(task{node: node}, func(ctx context.Context) {
+				ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 				defer cancel()
 				_, _ = e.call(ctx, node, r) // the next message replaces a lost one
 			})
@@ -165,13 +156,13 @@ func (e *Enforcer) tick() {
 }
 
 // startLocked runs a task in the background, unless it is still running.
-func (e *Enforcer) startLocked(t task, run func()) {
+func (e *Enforcer) startLocked(t task, run func(context.Context)) {
 	if e.busy[t] {
 		return
 	}
 	e.busy[t] = true
-	e.wg.Go(func() {
-		run()
+	e.life.Go(func(ctx context.Context) {
+		run(ctx)
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		delete(e.busy, t)

@@ -45,7 +45,8 @@ type Config struct {
 	ManualLeaders, ManualPlacement bool
 
 	// Go runs a background task. The member waits for these tasks before it calls Service.Close.
-	Go func(task func())
+	// Once the member stops, Go returns false and does not run the task.
+	Go func(task func()) (started bool)
 	// Reschedule is runtime.Gosched. Its duration shows whether the process is starved of CPU.
 	Reschedule func()
 	// Fail receives an error after which the member must stop.

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -40,15 +41,13 @@ type Reporter struct {
 	meter meter
 	// sending holds the nodes with a report in flight, so that a slow node delays no other and builds no queue.
 	sending sync.Map
-	stop    context.CancelFunc
-	wg      sync.WaitGroup
+	life    *lifetime.Lifetime
 }
 
 // Start starts a reporter.
 func Start(c Config) *Reporter {
-	ctx, stop := context.WithCancel(context.Background())
-	r := &Reporter{c: c, stop: stop}
-	r.wg.Go(func() {
+	r := &Reporter{c: c, life: lifetime.New(context.Background())}
+	r.life.Go(func(ctx context.Context) {
 		ticker := time.NewTicker(Interval)
 		defer ticker.Stop()
 		for {
@@ -65,10 +64,7 @@ func Start(c Config) *Reporter {
 }
 
 // Close stops the reporter.
-func (r *Reporter) Close() {
-	r.stop()
-	r.wg.Wait()
-}
+func (r *Reporter) Close() { r.life.Stop() }
 
 // Rates returns the writes and reads per second of a local replica over the last ten seconds.
 func (r *Reporter) Rates(d *shard.Data) (writes, reads float64) {
@@ -95,7 +91,7 @@ func (r *Reporter) report(ctx context.Context) {
 		if _, busy := r.sending.LoadOrStore(node, true); busy {
 			continue
 		}
-		r.wg.Go(func() {
+		r.life.Go(func(context.Context) {
 			defer r.sending.Delete(node)
 			ctx, cancel := context.WithTimeout(ctx, freshFor/2)
 			defer cancel()

@@ -4,11 +4,12 @@ import (
 	"context"
 	"maps"
 	"math"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
 // interval is the time between the samples of the history.
@@ -17,13 +18,12 @@ const interval = 30 * time.Second
 // Monitor samples a node's metrics. Its zero value is ready for Start. Report may be called concurrently at any time.
 type Monitor struct {
 	running atomic.Pointer[sampler]
-	done    sync.WaitGroup
 }
 
 // sampler is the state of a started Monitor.
 type sampler struct {
 	metrics  prometheus.Gatherer
-	stop     context.CancelFunc
+	life     *lifetime.Lifetime
 	requests chan chan<- Report
 	// last is the report of the newest periodic sample.
 	last    atomic.Pointer[Report]
@@ -40,19 +40,17 @@ type sample struct {
 
 // Start begins to sample. It is called at most once.
 func (m *Monitor) Start(metrics prometheus.Gatherer) {
-	ctx, stop := context.WithCancel(context.Background())
-	s := &sampler{metrics: metrics, stop: stop, requests: make(chan chan<- Report), started: time.Now(), history: make(map[Metric][]sample)}
+	s := &sampler{metrics: metrics, life: lifetime.New(context.Background()), requests: make(chan chan<- Report), started: time.Now(), history: make(map[Metric][]sample)}
 	s.record() // before the node serves, so that the counters' baselines miss nothing
 	m.running.Store(s)
-	m.done.Go(func() { s.run(ctx) })
+	s.life.Go(s.run)
 }
 
-// Close waits until the monitor reads no metric any more.
+// Close waits until the monitor reads no metric any more. It must not be called concurrently with itself.
 func (m *Monitor) Close() {
 	if s := m.running.Swap(nil); s != nil {
-		s.stop()
+		s.life.Stop()
 	}
-	m.done.Wait()
 }
 
 // Report returns a current report, or an empty one unless the monitor runs. A stalled disk may block a metric, so

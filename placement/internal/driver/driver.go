@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
@@ -31,8 +32,7 @@ type Config struct {
 // Driver is one node's placement driver. Its methods are safe for concurrent use.
 type Driver struct {
 	c    Config
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 
 	// mu protects memory. It is never held while waiting.
 	mu     sync.Mutex
@@ -41,10 +41,9 @@ type Driver struct {
 
 // Start starts a driver. It is idle until the cluster has a replication factor or automatic sharding.
 func Start(c Config) *Driver {
-	ctx, stop := context.WithCancel(context.Background())
-	d := &Driver{c: c, stop: stop}
+	d := &Driver{c: c, life: lifetime.New(context.Background())}
 	d.observe()
-	d.wg.Go(func() {
+	d.life.Go(func(ctx context.Context) {
 		ticker := time.NewTicker(reports.Interval)
 		defer ticker.Stop()
 		var acting chan struct{}
@@ -61,7 +60,7 @@ func Start(c Config) *Driver {
 			if active := d.observe(); active && acting == nil {
 				done := make(chan struct{})
 				acting = done
-				d.wg.Go(func() {
+				d.life.Go(func(context.Context) {
 					defer close(done)
 					d.act(ctx)
 				})
@@ -72,10 +71,7 @@ func Start(c Config) *Driver {
 }
 
 // Close stops the driver. Recorded moves go on.
-func (d *Driver) Close() {
-	d.stop()
-	d.wg.Wait()
-}
+func (d *Driver) Close() { d.life.Stop() }
 
 func (d *Driver) leads() bool { return d.c.Cluster.Replica().Serving() != 0 }
 
@@ -152,7 +148,7 @@ func (d *Driver) startReshard(ctx context.Context, step planner.Step, log *slog.
 	defer d.mu.Unlock()
 	d.memory.reshardReason = step.Reason
 	log.Info("placement step")
-	d.wg.Go(func() {
+	d.life.Go(func(context.Context) {
 		err := d.reshard(ctx, &ReshardCall{Keys: [][]byte{step.Key}, Merge: step.Action == planner.Merge, Automatic: true}, nil)
 		if err != nil && ctx.Err() == nil {
 			log.Warn("placement step failed", slog.Any("error", err))

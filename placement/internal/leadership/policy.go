@@ -47,8 +47,8 @@ type Config struct {
 	Release func(ctx context.Context) (resume func())
 	// Election is Raft's election timeout.
 	Election time.Duration
-	// Go runs a background task, for which the node waits when it stops.
-	Go  func(task func())
+	// Go runs a background task, for which the node waits when it stops. From then on, it returns false and does not run the task.
+	Go  func(task func()) (started bool)
 	Log *slog.Logger
 }
 
@@ -139,13 +139,16 @@ func (p *Policy) review(ctx context.Context, own reports.Condition) {
 		return
 	}
 	p.sinceReview %= reviewInterval
-	p.c.Go(func() {
+	started := p.c.Go(func() {
 		defer func() { <-p.reviewing }()
 		p.transfer(ctx, improvement)
 		if due {
 			p.transfer(ctx, imbalance)
 		}
 	})
+	if !started {
+		<-p.reviewing
+	}
 }
 
 // transfer offers shards to their best successors, one at a time. For an imbalance, it offers only one data shard.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -45,8 +46,7 @@ type Succession struct {
 	// slow is set while this node should lead only as a last resort.
 	slow atomic.Bool
 
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 
 	mu sync.Mutex
 	// The fields below are protected by mu.
@@ -76,7 +76,7 @@ func NewSuccession(self uint64, members control.Members, heartbeat, election tim
 	ask func(ctx context.Context, node, missing uint64) (bool, error),
 ) *Succession {
 	return &Succession{
-		self: self, members: members, heartbeat: heartbeat, election: election, ask: ask, stop: func() {}, unfollow: func() {},
+		self: self, members: members, heartbeat: heartbeat, election: election, ask: ask, life: lifetime.New(context.Background()), unfollow: func() {},
 		gaveUp: make(map[uint64]time.Time), last: make(map[uint64]uint64),
 	}
 }
@@ -101,9 +101,7 @@ func (s *Succession) SetSlow(slow bool) { s.slow.Store(slow) }
 
 // Start watches who leads the shards of the replicas.
 func (s *Succession) Start(replicas []Candidate) {
-	var ctx context.Context
-	ctx, s.stop = context.WithCancel(context.Background())
-	s.wg.Go(func() { periodic.Run(ctx, s.heartbeat, func() { s.count(ctx) }) })
+	s.life.Go(func(ctx context.Context) { periodic.Run(ctx, s.heartbeat, func() { s.count(ctx) }) })
 	s.mu.Lock()
 	s.replicas = []Candidate{}
 	s.mu.Unlock()
@@ -119,21 +117,21 @@ func (s *Succession) Follow(replicas []Candidate) {
 	}
 	s.unfollow()
 	var ctx context.Context
-	ctx, s.unfollow = context.WithCancel(context.Background())
+	ctx, s.unfollow = context.WithCancel(s.life.Context())
 	s.replicas = replicas
 	for _, r := range replicas {
-		s.wg.Go(func() { s.follow(ctx, r) })
+		s.life.Go(func(context.Context) { s.follow(ctx, r) })
 	}
 }
 
 // Close ends that: this node stands for election no more but by Raft's own timeouts.
 func (s *Succession) Close() {
-	s.stop()
+	s.life.Cancel(nil)
 	s.mu.Lock()
 	s.replicas = nil
 	s.unfollow()
 	s.mu.Unlock()
-	s.wg.Wait()
+	s.life.Stop()
 }
 
 // count counts one heartbeat, and asks the others about leaders that this node misses.
@@ -149,7 +147,7 @@ func (s *Succession) count(ctx context.Context) {
 		}
 		n.Add(1)
 		if s.Misses(node) && !s.givenUp(node) {
-			s.wg.Go(func() { s.inquire(ctx, node) })
+			s.life.Go(func(context.Context) { s.inquire(ctx, node) })
 		}
 	}
 }

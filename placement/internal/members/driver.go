@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
@@ -48,8 +49,7 @@ type Config struct {
 // Driver makes the steps of membership of the shards that this node leads.
 type Driver struct {
 	c    Config
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 	// uptimes belongs to the system shard's step in flight.
 	uptimes uptimes
 
@@ -75,17 +75,13 @@ type settled struct {
 // Start drives until Close.
 func Start(c Config) *Driver {
 	d := &Driver{c: c, settled: make(map[uint64]settled), leaving: make(map[uint64]departure), busy: make(map[uint64]bool)}
-	var ctx context.Context
-	ctx, d.stop = context.WithCancel(context.Background())
-	d.wg.Go(func() { periodic.Run(ctx, interval, func() { d.driveAll(ctx) }) })
+	d.life = lifetime.New(context.Background())
+	d.life.Go(func(ctx context.Context) { periodic.Run(ctx, interval, func() { d.driveAll(ctx) }) })
 	return d
 }
 
-// Close ends that.
-func (d *Driver) Close() {
-	d.stop()
-	d.wg.Wait()
-}
+// Close stops the driver, and waits for the steps in flight.
+func (d *Driver) Close() { d.life.Stop() }
 
 // driveAll starts one step in each shard that this node leads and that has none in flight, so that a slow
 // shard holds up no other.
@@ -103,7 +99,7 @@ func (d *Driver) driveAll(ctx context.Context) {
 			continue
 		}
 		d.busy[id] = true
-		d.wg.Go(func() {
+		d.life.Go(func(context.Context) {
 			if id == shardmap.SystemShard {
 				d.chooseVoters(ctx, g, term)
 			}

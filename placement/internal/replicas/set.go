@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -60,8 +60,7 @@ type Set struct {
 	// changed is closed, and replaced, when a replica starts or reaches a new phase, or the layout changes.
 	changed atomic.Pointer[chan struct{}]
 
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	life *lifetime.Lifetime
 
 	// mu orders changes of running and layout, and protects the fields below.
 	mu     slowMutex
@@ -84,7 +83,7 @@ func (m slowMutex) unlock() { <-m }
 
 // New returns an empty set.
 func New(c Config) *Set {
-	s := &Set{c: c, stop: func() {}, mu: make(slowMutex, 1)}
+	s := &Set{c: c, life: lifetime.New(context.Background()), mu: make(slowMutex, 1)}
 	s.running.Store(&map[uint64]*shard.Data{})
 	s.changed.Store(new(make(chan struct{})))
 	return s
@@ -99,11 +98,9 @@ func (s *Set) Start() error {
 	if _, err := s.reconcile(); err != nil {
 		return err
 	}
-	var ctx context.Context
-	ctx, s.stop = context.WithCancel(context.Background())
-	s.wg.Go(func() { s.follow(ctx) })
-	s.wg.Go(func() { s.wipeLoop(ctx) })
-	s.wg.Go(func() { s.shapeLoop(ctx) })
+	s.life.Go(s.follow)
+	s.life.Go(s.wipeLoop)
+	s.life.Go(s.shapeLoop)
 	return nil
 }
 
@@ -205,8 +202,7 @@ func (s *Set) startLocked(state *system.State, h system.ShardRecord) error {
 
 // Close stops all replicas and closes the host.
 func (s *Set) Close() {
-	s.stop()
-	s.wg.Wait()
+	s.life.Stop()
 	s.c.Host.Close()
 	for _, d := range s.Running() {
 		d.Close()

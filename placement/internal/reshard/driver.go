@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
@@ -41,11 +42,8 @@ type Config struct {
 
 // Driver runs the reshards that this node is asked for, and finishes or undoes those of any node.
 type Driver struct {
-	c Config
-	// ctx ends with Close.
-	ctx  context.Context //nolint:containedctx // the driver's lifetime
-	stop context.CancelCauseFunc
-	wg   sync.WaitGroup
+	c    Config
+	life *lifetime.Lifetime
 	// nonce is that of this node's worker, or 0 while it has none.
 	nonce atomic.Uint64
 	// steps holds the steps that are in flight, so that each is proposed once at a time.
@@ -53,9 +51,6 @@ type Driver struct {
 	// beat is the worker's last heartbeat that this node saw, and beatAt when. Only supervise uses them.
 	beat   [2]uint64
 	beatAt time.Time
-
-	// mu orders the start of a worker with Close.
-	mu sync.Mutex
 }
 
 // Start starts a driver. The node's replicas must have been started.
@@ -63,22 +58,19 @@ func Start(c Config) *Driver {
 	if c.Stall == nil {
 		c.Stall = func(context.Context, string) {}
 	}
-	d := &Driver{c: c}
-	d.ctx, d.stop = context.WithCancelCause(context.Background())
-	d.wg.Go(d.run)
+	d := &Driver{c: c, life: lifetime.New(context.Background())}
+	d.life.Go(d.run)
 	return d
 }
 
 // Close stops the driver. The other nodes abort a reshard that it had not committed.
 func (d *Driver) Close() {
-	d.mu.Lock()
-	d.stop(raft.ErrStopped)
-	d.mu.Unlock()
-	d.wg.Wait()
+	d.life.Cancel(raft.ErrStopped)
+	d.life.Stop()
 }
 
-func (d *Driver) run() {
-	for d.ctx.Err() == nil {
+func (d *Driver) run(ctx context.Context) {
+	for ctx.Err() == nil {
 		changed := d.c.Replicas.Changes()
 		state, newState := d.c.Cluster.Changes()
 		busy := d.supervise(state)
@@ -93,7 +85,7 @@ func (d *Driver) run() {
 		case <-changed:
 		case <-newState:
 		case <-again:
-		case <-d.ctx.Done():
+		case <-ctx.Done():
 		}
 	}
 }
@@ -154,9 +146,9 @@ func (d *Driver) later(key [2]uint64, step func(context.Context) error) {
 	if _, inFlight := d.steps.LoadOrStore(key, true); inFlight {
 		return
 	}
-	d.wg.Go(func() {
+	d.life.Go(func(ctx context.Context) {
 		defer d.steps.Delete(key)
-		if err := step(d.ctx); err != nil {
+		if err := step(ctx); err != nil {
 			d.c.Log.Debug("a step of a reshard failed; retrying", slog.Any("error", err))
 		}
 	})

@@ -96,16 +96,14 @@ func (d *Driver) reshard(ctx context.Context, progress func(control.Progress), r
 
 // launch runs a worker in the driver's lifetime.
 func (d *Driver) launch(w *worker) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.ctx.Err() != nil {
-		return raft.ErrStopped
-	}
-	d.wg.Go(func() {
-		err := w.run(d.ctx)
+	started := d.life.Go(func(ctx context.Context) {
+		err := w.run(ctx)
 		d.nonce.Store(0)
 		w.done <- err
 	})
+	if !started {
+		return raft.ErrStopped
+	}
 	return nil
 }
 
