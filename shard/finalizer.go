@@ -2,6 +2,7 @@ package shard
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -59,8 +60,10 @@ func (f *finalizer) newTerm(ctx context.Context) *finalizerTerm {
 		send: func(ctx context.Context, shardID uint64, refs []lease.Ref) error {
 			return (*f.d.others.Load()).Drop(ctx, shardID, refs)
 		},
-		retry:   endBackoff(),
-		warning: "lease revocations are delayed; retrying",
+		retry: endBackoff(),
+		warn: func(shardID uint64, err error) {
+			f.d.log.Warn("lease revocations are delayed; retrying", slog.Uint64("at", shardID), slog.Any("error", err))
+		},
 		forget: func(refs []lease.Ref) raft.Proposal {
 			return raft.Proposal{Kind: raft.Kind(kindLeaseForget), Payload: appendRefs(refs)}
 		},

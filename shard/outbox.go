@@ -3,7 +3,6 @@ package shard
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -20,9 +19,9 @@ type outboxConfig[ID comparable, M any] struct {
 	batchLen func(queued []M) int
 	// send has a shard apply a batch. It must be idempotent, and is called only after Data.Connect.
 	send func(ctx context.Context, shardID uint64, batch []M) error
-	// retry paces the retries of a failed send, and warning is the message that is logged for each failure.
-	retry   backoff
-	warning string
+	// retry paces the retries of a failed send, and warn logs the failure.
+	retry backoff
+	warn  func(shardID uint64, err error)
 	// forget returns the command that deletes up to maxForget records.
 	forget    func(ids []ID) raft.Proposal
 	maxForget int
@@ -139,7 +138,7 @@ func (o *outbox[ID, M]) drain(shardID uint64, l *outboxLane[M]) {
 			continue
 		}
 		if deservesWarning(o.ctx, err) {
-			o.d.log.Warn(o.cfg.warning, slog.Uint64("at", shardID), slog.Any("error", err))
+			o.cfg.warn(shardID, err)
 		}
 		retry.pause(o.ctx, began)
 	}

@@ -51,8 +51,10 @@ func (r *resolver) newTerm(ctx context.Context) *resolverTerm {
 		send: func(ctx context.Context, shardID uint64, list []commit.Finish) error {
 			return (*r.d.others.Load()).Finish(ctx, shardID, list)
 		},
-		retry:   backoff{first: finishRetryPause, limit: finishRetryPause},
-		warning: "cannot finish committed transactions; retrying",
+		retry: backoff{first: finishRetryPause, limit: finishRetryPause},
+		warn: func(shardID uint64, err error) {
+			r.d.log.Warn("cannot finish committed transactions; retrying", slog.Uint64("at", shardID), slog.Any("error", err))
+		},
 		forget: func(ids []commit.ID) raft.Proposal {
 			return raft.Proposal{Kind: raft.Kind(kindForgetCommitted), Payload: commit.AppendIDs(nil, ids...)}
 		},
