@@ -26,7 +26,8 @@ func TestDecide(t *testing.T) {
 	}{
 		{"empty", datadir.Identity{}, modes{modeInitialize, modeJoin, modeDiscover, modeDiscoverOrRestore}},
 		{
-			"interrupted first start", datadir.Identity{NodeID: 1, Listed: true, Objectors: []uint64{2}},
+			"interrupted first start",
+			datadir.Identity{NodeID: 1, Listed: true, Objectors: []uint64{2}},
 			modes{modeInitialize, modeJoin, modeDiscover, modeDiscoverOrRestore},
 		},
 		{"admitted", datadir.Identity{NodeID: 1, Joining: true}, modes{modeInitialize, modeInitialize, modeInitialize, modeInitialize}},
@@ -37,11 +38,13 @@ func TestDecide(t *testing.T) {
 		{"removed member", datadir.Identity{Whole: true, Successor: "s"}, modes{modeResume, modeResume, modeDiscover, modeDiscover}},
 		{"removed in its first start", datadir.Identity{Successor: "s"}, modes{modeInitialize, modeJoin, modeDiscover, modeDiscover}},
 		{
-			"admitted and removed", datadir.Identity{Joining: true, Successor: "s"},
+			"admitted and removed",
+			datadir.Identity{Joining: true, Successor: "s"},
 			modes{modeInitialize, modeInitialize, modeDiscover, modeDiscover},
 		},
 		{
-			"restored and removed", datadir.Identity{Restore: restore, Successor: "s"},
+			"restored and removed",
+			datadir.Identity{Restore: restore, Successor: "s"},
 			modes{modeInitialize, modeInitialize, modeDiscover, modeDiscover},
 		},
 	} {
