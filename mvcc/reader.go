@@ -74,10 +74,19 @@ func (r *reader) rank(key []byte, low int) int {
 	return low
 }
 
+// maxWalked is the number of keys up to which visiting them is cheaper than the two searches of rank.
+const maxWalked = 16
+
 // count returns the number of current keys in span.
 func (r *reader) count(span keys.Span) int {
-	if span.Empty() {
-		return 0
+	// Most spans, such as lock queues, have few keys.
+	n := 0
+	r.ascend(span, func(*item) bool {
+		n++
+		return n < maxWalked
+	})
+	if n < maxWalked {
+		return n
 	}
 	low := 0
 	if len(span.Start) > 0 {
