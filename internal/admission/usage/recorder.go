@@ -39,14 +39,17 @@ type bucket struct {
 	levels *levels
 }
 
+// stripe has the tables that one writer at a time adds to.
+type stripe struct {
+	mu     sync.Mutex
+	levels *levels
+	_      [48]byte // fills the cache line
+}
+
 // Recorder counts the writes that pass one gateway. It is safe for concurrent use.
 type Recorder struct {
 	// stripes take new writes, so that writers rarely share a mutex.
-	stripes [stripes]struct {
-		mu     sync.Mutex
-		levels *levels
-		_      [48]byte // fills the cache line
-	}
+	stripes [stripes]stripe
 
 	// mu guards the fields below. Writers never take it.
 	mu sync.Mutex
@@ -71,8 +74,7 @@ func newRecorder(now time.Time) *Recorder {
 func (r *Recorder) Record(user string, key []byte, count, size int64) {
 	var buffer [maxName]byte
 	name, a := buffer[:copy(buffer[:], user)], amount{count, size}
-	s := &r.stripes[rand.Uint32()%stripes]
-	s.mu.Lock()
+	s := r.lockStripe()
 	defer s.mu.Unlock()
 	var parent uint64
 	for i := range s.levels {
@@ -82,6 +84,19 @@ func (r *Recorder) Record(user string, key []byte, count, size int64) {
 			return
 		}
 	}
+}
+
+// lockStripe locks the first free stripe. The tables of all stripes would not stay in the CPU's cache, so writers use
+// only as many as they need.
+func (r *Recorder) lockStripe() *stripe {
+	for i := range r.stripes {
+		if s := &r.stripes[i]; s.mu.TryLock() {
+			return s
+		}
+	}
+	s := &r.stripes[rand.Uint32()%stripes]
+	s.mu.Lock()
+	return s
 }
 
 // continues reports whether another segment can follow this one.
