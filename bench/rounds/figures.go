@@ -166,6 +166,7 @@ var figures = []group{
 	{title: "One node, 10,000 waiters on one lock", nodes: 1, figures: []figure{waiting("grpc"), waiting("http")}},
 	{title: "One node, 100,000 held locks, of etcd by concurrency.Mutex", nodes: 1, figures: []figure{
 		{key: "held", title: "100,000 locks taken by 512 clients", work: work("held", 512, "-keys", "100000"), api: "grpc", shards: one, metric: ofEach, counted: true},
+		{key: "held-rest", title: "the same locks at rest", shards: one, metric: memory},
 		{key: "list", title: "a page of 100 of them, of etcd 100 keys", work: work("list", 1, "-limit", "100"), api: "grpc", shards: one, metric: p50},
 	}},
 	{title: "One node, leases", nodes: 1, figures: []figure{
