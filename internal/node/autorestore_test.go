@@ -196,10 +196,13 @@ func TestAutoRestoreFinalizesNoHeldUpgrade(t *testing.T) {
 		return nil
 	}))
 	storeBackup(t, dir, time.Hour, file.Bytes())
-	m := c.machines[0]
-	m.flags = append(m.flags, "--hold-cluster-version")
+	// Any majority can found the cluster before the third node has restored, so each must include a holding node.
+	for _, m := range c.machines[:2] {
+		m.flags = append(m.flags, "--hold-cluster-version")
+	}
 	c.start(c.machines...)
 	c.awaitVoters()
+	m := c.machines[0]
 	if got := m.node.cluster.State().Cluster.Version; got != held {
 		t.Errorf("the cluster version is %d", got)
 	}
