@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -270,11 +272,31 @@ func TestDuplicateCostsOneCommand(t *testing.T) {
 			{Name: "try", Session: 1, ID: "1"},
 		} {
 			first, before := e.take(r), e.txns.Load()
-			if p, _ := e.Prepare(e.ctx(), r); p != nil {
-				t.Errorf("%s: a batch would try to create the entry again", r.Name)
-			}
 			if again, commands := e.take(r), e.txns.Load()-before; again.Token != first.Token || again.Holds != 1 || commands != 1 {
 				t.Errorf("%s: %d commands returned %+v after %+v", r.Name, commands, again, first)
+			}
+		}
+	})
+}
+
+func TestPreparedDuplicateKeepsItsGrant(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.grant(1)
+		for _, r := range []*Request{
+			{Name: "session", Session: 1, ID: "1", Wait: time.Hour},
+			{Name: "own", Client: "a", TTL: time.Hour, ID: "1", Wait: time.Hour},
+		} {
+			first := e.take(r)
+			p, c := e.Prepare(e.ctx(), r)
+			w := &contract.Write{Request: c}
+			e.router.Backend().Write(e.ctx(), contract.Batch{Writes: []*contract.Write{w}})
+			result, _ := w.Result.(*lockcmd.Result)
+			if p.Settle(result, w.Err) {
+				t.Errorf("%s: the command created a second entry", r.Name)
+			}
+			again, err := p.Finish(e.ctx())
+			if err != nil || again[0].Token != first.Token || again[0].Holds != 1 || again[0].Lease != first.Lease {
+				t.Errorf("%s: got %+v, %v after %+v", r.Name, again, err, first)
 			}
 		}
 	})
