@@ -103,7 +103,7 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 	return samples
 }
 
-// registrationWarmup is the time after which sessions with scattered locks are registered on all shards and stay so.
+// registrationWarmup is the time after which sessions with scattered locks have most of their lasting registrations.
 const registrationWarmup = 10 * time.Second
 
 // warmedFor returns the settings with the warm-up that a figure needs on a variant.
