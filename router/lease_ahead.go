@@ -34,7 +34,7 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
 	d, err := r.key(key)
 	if err != nil || d.replica() == nil || id == contract.NoLease {
-		return 0, nil, err
+		return 0, neverProved, err
 	}
 	ahead, err := r.renewAndMark(ctx, d, id)
 	passed := func(_ context.Context, at dataShard, _ *contract.Scope) error {
@@ -51,6 +51,9 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl 
 		return resp, err
 	}, err
 }
+
+// neverProved is the read of a declined renewal.
+func neverProved(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) { return nil, nil }
 
 // renewAndMark renews a lease, and then has the leader of d take a mark.
 func (r *routing) renewAndMark(ctx context.Context, d dataShard, id int64) (shard.Ahead, error) {
