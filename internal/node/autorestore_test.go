@@ -206,7 +206,9 @@ func TestAutoRestoreFinalizesNoHeldUpgrade(t *testing.T) {
 	if got := m.node.cluster.State().Cluster.Version; got != held {
 		t.Errorf("the cluster version is %d", got)
 	}
-	_, _, err := m.node.member.AskVersion(t.Context(), m.idOf(), system.Version)
-	check(t, err)
+	for _, holding := range c.machines[:2] {
+		_, _, err := holding.node.member.AskVersion(t.Context(), holding.idOf(), system.Version)
+		check(t, err)
+	}
 	until(t, "the end of the upgrade", func() bool { return m.node.cluster.State().Cluster.Version == system.Version })
 }
