@@ -28,8 +28,8 @@ type Store interface {
 
 	// RangeInShard reads the current keys of one shard, after a read barrier of only that shard.
 	RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease owned by key's shard, without a read barrier. A ttl of 0 means that nothing
-	// was renewed. The returned function, proved, yields a nil response until the shard has confirmed its leader by
+	// LeaseRenewAhead renews a lease, without a read barrier of key's shard. A ttl of 0 means that the caller must renew
+	// as usual. The returned function, proved, yields a nil response until that shard has confirmed its leader by
 	// applying a later proposal. From then on it reads like RangeInShard, from a state that follows the renewal.
 	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 		ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error)
