@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A holder and a waiter go through the start of authentication and both rotations of docs/security.md.
+// A holder and a waiter go through the start of authentication and both rotations of docs/operate/security.md.
 func TestCredentialsRotate(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 1)

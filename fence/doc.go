@@ -6,7 +6,7 @@
 // it has seen.
 //
 // The package is for exclusive locks. Concurrent holders of a shared lock or a semaphore have
-// different tokens, so it would reject all but the newest. See docs/fencing.md for alternatives.
+// different tokens, so it would reject all but the newest. See docs/develop/fencing.md for alternatives.
 //
 // Guard checks tokens in memory, Handler in HTTP servers and package fencegrpc in gRPC servers.
 // Packages fencesql and fencepgx check them inside a PostgreSQL transaction.

@@ -136,4 +136,6 @@ func TestElectorRunsJobsOnTheLeader(t *testing.T) {
 	}
 }
 
-func TestRecipeIsTheExample(t *testing.T) { testbed.CheckRecipe(t, "gocronlock") }
+func TestRecipeIsTheExample(t *testing.T) {
+	testbed.CheckRecipe(t, "gocronlock", "docs/develop/jobs.md")
+}

@@ -162,4 +162,6 @@ func TestRecordOfRelease11(t *testing.T) {
 	}
 }
 
-func TestRecipeIsTheExample(t *testing.T) { testbed.CheckRecipe(t, "k8slock") }
+func TestRecipeIsTheExample(t *testing.T) {
+	testbed.CheckRecipe(t, "k8slock", "docs/develop/elections.md")
+}

@@ -3,8 +3,8 @@ info:
   title: Latchkey's lock and shard API
   version: v1
   description: >-
-    Locks with fencing tokens and shard administration, on the client port. docs/lock-api.md and
-    docs/sharding.md explain each call. If authentication is enabled, send an auth token in the Authorization
+    Locks with fencing tokens and shard administration, on the client port. docs/reference/lock-api.md and
+    docs/operate/sharding.md explain each call. If authentication is enabled, send an auth token in the Authorization
     header. The shard, placement and quota calls then require the root role.
   license:
     name: Apache-2.0
@@ -791,7 +791,7 @@ components:
       type: object
       properties:
         error: {type: string}
-        error_code: {type: string, description: A stable name of the error. docs/lock-api.md lists them. Treat an unknown one by the HTTP status.}
+        error_code: {type: string, description: A stable name of the error. docs/reference/lock-api.md lists them. Treat an unknown one by the HTTP status.}
         field: {type: string}
         deadlock:
           type: array

@@ -1,6 +1,6 @@
 // Command scale measures how the capacity of etcd and Latchkey changes with the number of nodes.
 //
-//	go run ./bench/scale -chart docs/charts/scale.svg
+//	go run ./bench/scale -chart docs/reference/charts/scale.svg
 //	go run ./bench/scale -rounds 1 -for 2s -nodes 3,6 -skip etcd,oracle
 //
 // Latchkey gets as many shards as nodes, and each node leads one. Each client acquires and releases a lock

@@ -16,10 +16,10 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The curl lines of docs/getting-started.md and docs/lock-api.md about locks are answered as it says there.
+// The curl lines of docs/getting-started.md and docs/reference/lock-api.md about locks are answered as it says there.
 func TestLockDocs(t *testing.T) {
 	t.Parallel()
-	for file, least := range map[string]int{"docs/getting-started.md": 2, "docs/lock-api.md": 15} {
+	for file, least := range map[string]int{"docs/getting-started.md": 2, "docs/reference/lock-api.md": 15} {
 		t.Run(file, func(t *testing.T) {
 			text, err := os.ReadFile("../../" + file)
 			if err != nil {

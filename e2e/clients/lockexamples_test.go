@@ -44,7 +44,7 @@ func runExample(t *testing.T, file, code string, command ...string) string {
 
 func TestLockExampleFetch(t *testing.T) {
 	t.Parallel()
-	runExample(t, "lock.mjs", exampleUnder(t, "lock-api.md", "Waiting with Node's fetch"), "node", "testdata/fetch_driver.mjs")
+	runExample(t, "lock.mjs", exampleUnder(t, "reference/lock-api.md", "Waiting with Node's fetch"), "node", "testdata/fetch_driver.mjs")
 }
 
 const listenerProgram = `package main
@@ -75,7 +75,7 @@ func main() {
 
 func TestLockExampleListener(t *testing.T) {
 	t.Parallel()
-	program := strings.Replace(listenerProgram, "EXAMPLE", exampleUnder(t, "client.md", "Listener"), 1)
+	program := strings.Replace(listenerProgram, "EXAMPLE", exampleUnder(t, "develop/go.md", "Listener"), 1)
 	if out := runExample(t, "main.go", program, "go", "run"); strings.Count(out, `"acquired"`) != 2 || strings.Count(out, `"released"`) != 2 {
 		t.Errorf("the metrics are %s", out)
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestOperations runs the commands of docs/operations.md and the pages that continue it: a cluster is started, restarted node by node
+// TestOperations runs the commands of docs/operate/cluster.md and the pages that continue it: a cluster is started, restarted node by node
 // while it is written to, gets other members, is saved, restored as a cluster, recovered from a directory, and restored as a node
 // that is alone, which grows.
 func TestOperations(t *testing.T) {
@@ -30,11 +30,11 @@ func TestOperations(t *testing.T) {
 	// Hosts are addresses of this machine that no other test has.
 	hosts := harness.FreeHosts(t)
 	host := func(i int) string { return fmt.Sprint(hosts, i) }
-	page := harness.OpenPage(t, "operations.md", "10.0.0.", hosts)
-	page.Include("membership.md")
-	page.Include("upgrading.md")
-	page.Include("backup.md")
-	page.Include("disasters.md")
+	page := harness.OpenPage(t, "operate/cluster.md", "10.0.0.", hosts)
+	page.Include("operate/membership.md")
+	page.Include("operate/upgrading.md")
+	page.Include("operate/backup.md")
+	page.Include("operate/disasters.md")
 	// e2e/deploy and TestScalingPage cover the other blocks.
 	page.Only(func(block string) bool {
 		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-")

@@ -29,7 +29,7 @@ const (
 	scalePatience = 6 * time.Minute
 )
 
-// scaling is a cluster of up to six nodes that an operator changes with the commands of docs/sharding.md.
+// scaling is a cluster of up to six nodes that an operator changes with the commands of docs/operate/sharding.md.
 type scaling struct {
 	*cluster
 
@@ -49,7 +49,7 @@ func TestScaleOut(t *testing.T) {
 		s.nodes[n.Name] = n
 	}
 	s.must(s.Start(s.bound()))
-	s.through, s.page = s.clients[2], harness.OpenPage(t, "sharding.md")
+	s.through, s.page = s.clients[2], harness.OpenPage(t, "operate/sharding.md")
 	s.page.Only(func(block string) bool { return strings.HasPrefix(block, "scale-") })
 	s.page.Env = append(s.page.Env, "ETCDCTL_ENDPOINTS="+s.nodes["n3"].Client, "ETCDCTL_COMMAND_TIMEOUT=60s")
 	finish := s.startLoad()

@@ -13,11 +13,11 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestScalingPage runs the commands of docs/membership.md for automatic membership. TestOperations runs the others.
+// TestScalingPage runs the commands of docs/operate/membership.md for automatic membership. TestOperations runs the others.
 func TestScalingPage(t *testing.T) {
 	t.Parallel()
 	hosts := harness.FreeHosts(t)
-	page := harness.OpenPage(t, "membership.md", "10.0.0.", hosts)
+	page := harness.OpenPage(t, "operate/membership.md", "10.0.0.", hosts)
 	page.Only(func(block string) bool { return block == "remove" || strings.HasPrefix(block, "auto-") })
 	if err := os.WriteFile(filepath.Join(page.Dir, "cluster.token"), []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)

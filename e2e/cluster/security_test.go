@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestSecurityGuide runs the commands of docs/security.md: three nodes with TLS and
+// TestSecurityGuide runs the commands of docs/operate/security.md: three nodes with TLS and
 // authentication, locks taken by a restricted user, a backup, and the rotation of the CA and the token.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
-	page := harness.OpenPage(t, "security.md", "10.0.0.", harness.FreeHosts(t))
+	page := harness.OpenPage(t, "operate/security.md", "10.0.0.", harness.FreeHosts(t))
 	page.Run("certificates")
 	var stops [3]func()
 	start := func(i int, replace ...string) {

@@ -1,4 +1,4 @@
-// Package contract tests that every client keeps the promises of docs/client-contract.md. Each scenario
+// Package contract tests that every client keeps the promises of docs/develop/client-contract.md. Each scenario
 // drives a small worker program through real nodes and injected faults, both directly and behind nginx.
 //
 //	go test -tags integration,clients ./e2e/contract -run 'TestContract/python/direct/outage'

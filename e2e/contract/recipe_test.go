@@ -21,7 +21,7 @@ import (
 // recipeWait outlasts nginx's default timeouts of 60 s.
 const recipeWait = 64 * time.Second
 
-// runRecipe has every kind of caller wait behind the nginx configuration of docs/recipes.md.
+// runRecipe has every kind of caller wait behind the nginx configuration of docs/operate/proxies.md.
 func runRecipe(t *testing.T, c cluster) {
 	t.Helper()
 	web, grpc := startRecipe(t, c)
@@ -44,7 +44,7 @@ func runRecipe(t *testing.T, c cluster) {
 // startRecipe runs the page's configuration with other ports, and returns its two addresses.
 func startRecipe(t *testing.T, c cluster) (web, grpc string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/recipes.md")
+	page, err := os.ReadFile("../../docs/operate/proxies.md")
 	check(t, err)
 	_, config, _ := strings.Cut(string(page), "```nginx\n")
 	config, _, _ = strings.Cut(config, "```")
@@ -55,7 +55,7 @@ func startRecipe(t *testing.T, c cluster) (web, grpc string) {
 	}
 	for i := 0; i < len(addrs); i += 2 {
 		if !strings.Contains(config, addrs[i]) {
-			t.Fatalf("the nginx configuration of docs/recipes.md does not have %s", addrs[i])
+			t.Fatalf("the nginx configuration of docs/operate/proxies.md does not have %s", addrs[i])
 		}
 	}
 	runNginx(t, strings.NewReplacer(addrs...).Replace(config), grpc)

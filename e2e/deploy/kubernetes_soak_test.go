@@ -120,7 +120,7 @@ func TestKubernetesRepair(t *testing.T) {
 }
 
 // Changing replicas is the whole procedure: with a new image, in a rollback, and on retained volumes.
-// The test ends with the volume replacement of docs/membership.md and the restore of docs/disasters.md.
+// The test ends with the volume replacement of docs/operate/membership.md and the restore of docs/operate/disasters.md.
 func TestKubernetesScaling(t *testing.T) {
 	const values = "--set image=current,zoneFrom=node,zoneSpread=required,backup.claim=backups,backup.interval=5s,extraArgs={--replication-factor=3,--initial-splits=m}"
 	k := newKubelet(t)
@@ -170,7 +170,7 @@ func TestKubernetesSmallClusters(t *testing.T) {
 	takeLock(t, "--endpoints="+k.endpoint(0))
 }
 
-// The recovery of docs/disasters.md, with a service account that Helm must own afterwards.
+// The recovery of docs/operate/disasters.md, with a service account that Helm must own afterwards.
 func TestKubernetesRecover(t *testing.T) {
 	const values = "--set image=current,omitUserIDs=true,serviceAccount.annotations.role=backups"
 	k := newKubelet(t)

@@ -144,7 +144,7 @@ func TestHelmLifecycle(t *testing.T) {
 	l.check(t, 3)
 }
 
-// restoreRecovered has the values with which docs/disasters.md restores the result of a recovery.
+// restoreRecovered has the values with which docs/operate/disasters.md restores the result of a recovery.
 const restoreRecovered = ",replicas=1,backup.url=,backup.claim=latchkey-recovered,restoreFrom=/var/backups/latchkey/recovered.db"
 
 // A release recovers from its last volume, after a change of its token. Each token ends in a newline, as a Secret from a file does.

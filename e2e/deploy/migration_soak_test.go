@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// migration runs docs/migration-kubernetes.md against a StatefulSet of etcd.
+// migration runs docs/operate/migration-kubernetes.md against a StatefulSet of etcd.
 type migration struct {
 	*kubelet
 
@@ -41,7 +41,7 @@ func newMigration(t *testing.T) *migration {
 	for i := range 3 {
 		members = append(members, k.addr(k.host(fmt.Sprint("etcd-", i)), "2379"))
 	}
-	page := harness.OpenPage(t, "migration-kubernetes.md",
+	page := harness.OpenPage(t, "operate/migration-kubernetes.md",
 		chart, abs("../../"+chart), "127.0.0.1:23790,127.0.0.1:23791,127.0.0.1:23792", strings.Join(members, ","))
 	page.AddEtcd()
 	k.images["etcd"] = filepath.Join(page.Bin, "etcd")

@@ -31,7 +31,7 @@ func TestAlerts(t *testing.T) {
 	tool(t, "promtool", "check", "rules", "deploy/prometheus/alerts.yaml")
 	tool(t, "promtool", "test", "rules", "deploy/prometheus/alerts_test.yaml")
 	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, "deploy/prometheus/alerts.yaml"), -1) {
-		for _, file := range []string{"deploy/prometheus/alerts_test.yaml", "docs/monitoring.md"} {
+		for _, file := range []string{"deploy/prometheus/alerts_test.yaml", "docs/operate/monitoring.md"} {
 			if !strings.Contains(read(t, file), m[1]) {
 				t.Errorf("%s lacks %s", file, m[1])
 			}
@@ -70,7 +70,7 @@ func queries(t *testing.T) (all []string) {
 	return append(all, selector.FindAllString(read(t, "deploy/prometheus/alerts.yaml"), -1)...)
 }
 
-// A Prometheus with the configuration from docs/monitoring.md has a number for every query.
+// A Prometheus with the configuration from docs/operate/monitoring.md has a number for every query.
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	bin, err := harness.Server()
@@ -83,7 +83,7 @@ func TestDashboard(t *testing.T) {
 	must(t, cluster.Start(start))
 
 	dir, addr, nodes := t.TempDir(), harness.FreeAddr(t), cluster.Endpoints()
-	config := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(read(t, "docs/monitoring.md"))[1]
+	config := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(read(t, "docs/operate/monitoring.md"))[1]
 	const targets = `["10.0.0.1:2381", "10.0.0.2:2381", "10.0.0.3:2381"]`
 	if !strings.Contains(config, targets) {
 		t.Fatalf("the page's configuration has other targets:\n%s", config)

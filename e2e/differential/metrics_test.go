@@ -92,14 +92,14 @@ func TestMetricsAlike(t *testing.T) {
 			t.Errorf("%s (-etcd +latchkey):\n%s", name, diff)
 		}
 	}
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name := range etcd {
 		of := strings.HasPrefix(name, "etcd_") || strings.HasPrefix(name, "os_fd_")
 		if of && latchkey[name] == nil && !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/metrics.md says nothing of etcd's %s, which is not served", name)
+			t.Errorf("docs/reference/metrics.md says nothing of etcd's %s, which is not served", name)
 		}
 	}
 	if compared < 50 {

@@ -19,10 +19,10 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestMigration runs the commands of docs/migration.md.
+// TestMigration runs the commands of docs/operate/migration.md.
 func TestMigration(t *testing.T) {
 	hosts := harness.FreeHosts(t)
-	page := harness.OpenPage(t, "migration.md", "10.0.0.", hosts)
+	page := harness.OpenPage(t, "operate/migration.md", "10.0.0.", hosts)
 	etcd := startEtcd(t, "etcd", func(c *embed.Config) { c.ListenClientUrls = urls(t, "http://"+hosts+"9:2379") })
 	p := &harness.Process{T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: hosts + "1:2379"}
 	p.Start()
@@ -56,11 +56,11 @@ func moveByMirror(t *testing.T, page *harness.Page, etcd *server, p *harness.Pro
 	sameValues(t, got, want)
 	for _, kv := range got {
 		if kv.Lease != 0 || kv.Version != 1 {
-			t.Errorf("%q has lease %d and version %d; docs/migration.md says that neither is carried over", kv.Key, kv.Lease, kv.Version)
+			t.Errorf("%q has lease %d and version %d; docs/operate/migration.md says that neither is carried over", kv.Key, kv.Lease, kv.Version)
 		}
 	}
 	if a := mustDo(t, moved, clientv3.OpGet("a")).Get().Kvs[0]; a.ModRevision >= mustDo(t, old, clientv3.OpGet("a")).Get().Kvs[0].ModRevision {
-		t.Errorf("revision %d is not below etcd's; docs/migration.md says that it is", a.ModRevision)
+		t.Errorf("revision %d is not below etcd's; docs/operate/migration.md says that it is", a.ModRevision)
 	}
 }
 
@@ -106,7 +106,7 @@ func refusesDir(t *testing.T, dir string, args ...string) {
 	if !errors.As(err, &exit) || exit.ExitCode() != 2 || exit.Sys().(syscall.WaitStatus).Signaled() {
 		t.Fatalf("started on etcd's directory: %v: %s", err, out)
 	}
-	for _, want := range []string{"data directory belongs to etcd", "make-mirror", "docs/migration.md"} {
+	for _, want := range []string{"data directory belongs to etcd", "make-mirror", "docs/operate/migration.md"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("the refusal does not say %q: %s", want, out)
 		}

@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// blocks returns the code blocks of docs/fencing.md in a language.
+// blocks returns the code blocks of docs/develop/fencing.md in a language.
 func blocks(t *testing.T, language string) (found []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/fencing.md")
+	text, err := os.ReadFile("../../docs/develop/fencing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ var steps = []struct{ token, newest string }{
 func TestRecipeOfMariaDB(t *testing.T) {
 	sql := blocks(t, "sql")
 	if len(sql) != 3 {
-		t.Fatalf("docs/fencing.md has %d blocks of SQL", len(sql))
+		t.Fatalf("docs/develop/fencing.md has %d blocks of SQL", len(sql))
 	}
 	s := newServer(t, "mysql")
 	data, socket := filepath.Join(s.dir, "data"), filepath.Join(s.dir, "socket")
@@ -72,7 +72,7 @@ func TestRecipeOfMariaDB(t *testing.T) {
 func TestRecipeOfRedis(t *testing.T) {
 	lua := blocks(t, "lua")
 	if len(lua) != 1 {
-		t.Fatalf("docs/fencing.md has %d blocks of Lua", len(lua))
+		t.Fatalf("docs/develop/fencing.md has %d blocks of Lua", len(lua))
 	}
 	s := newServer(t, "redis")
 	socket := filepath.Join(s.dir, "socket")

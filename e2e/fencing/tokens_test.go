@@ -31,7 +31,7 @@ import (
 const ledger = "ledger"
 
 // tokenClients are the clients of one server. Each method in tokenRows waits for the lock, gets the
-// token as docs/fencing.md says, and releases the lock.
+// token as docs/develop/fencing.md says, and releases the lock.
 type tokenClients struct {
 	addr             string
 	etcd             *clientv3.Client
@@ -42,19 +42,19 @@ type tokenClients struct {
 
 // tokenRows are the rows of the table "Getting the token".
 var tokenRows = map[string]func(*tokenClients, context.Context) (int64, error){
-	"[Lock API](lock-api.md) | `fencing_token`":                                         (*tokenClients).lockAPI,
-	"[Package client](client.md) | `grant.Token()`":                                     (*tokenClients).goClient,
-	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":       (*tokenClients).pythonDecorator,
-	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                (*tokenClients).python,
-	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                        (*tokenClients).java,
-	"[`latchkey lock`](cli.md) | `LATCHKEY_FENCING_TOKEN` in the command's environment": (*tokenClients).latchkeyLock,
-	"[`etcdctl lock`](#etcdctl-lock) | `CreateRevision` of the key in `ETCD_LOCK_KEY`":  (*tokenClients).etcdctlLock,
-	"`concurrency.Mutex` | `CreateRevision` of `mutex.Key()`, read once after `Lock`":   (*tokenClients).mutex,
-	"`concurrency.Election` | `election.Rev()`":                                         (*tokenClients).election,
+	"[Lock API](../reference/lock-api.md) | `fencing_token`":                                         (*tokenClients).lockAPI,
+	"[Package client](go.md) | `grant.Token()`":                                                      (*tokenClients).goClient,
+	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":                    (*tokenClients).pythonDecorator,
+	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                             (*tokenClients).python,
+	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                                     (*tokenClients).java,
+	"[`latchkey lock`](../reference/cli.md) | `LATCHKEY_FENCING_TOKEN` in the command's environment": (*tokenClients).latchkeyLock,
+	"[`etcdctl lock`](#etcdctl-lock) | `CreateRevision` of the key in `ETCD_LOCK_KEY`":               (*tokenClients).etcdctlLock,
+	"`concurrency.Mutex` | `CreateRevision` of `mutex.Key()`, read once after `Lock`":                (*tokenClients).mutex,
+	"`concurrency.Election` | `election.Rev()`":                                                      (*tokenClients).election,
 }
 
 func TestEveryTokenRowIsTested(t *testing.T) {
-	page, err := os.ReadFile("../../docs/fencing.md")
+	page, err := os.ReadFile("../../docs/develop/fencing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestEveryTokenRowIsTested(t *testing.T) {
 	}
 	slices.Sort(rows)
 	if tested := slices.Sorted(maps.Keys(tokenRows)); !slices.Equal(rows, tested) {
-		t.Errorf("docs/fencing.md has the rows\n%s\nbut the test covers\n%s", strings.Join(rows, "\n"), strings.Join(tested, "\n"))
+		t.Errorf("docs/develop/fencing.md has the rows\n%s\nbut the test covers\n%s", strings.Join(rows, "\n"), strings.Join(tested, "\n"))
 	}
 }
 
@@ -126,7 +126,7 @@ func newTokenClients(t *testing.T) *tokenClients {
 	t.Helper()
 	scripts := blocks(t, "sh")
 	if len(scripts) != 1 {
-		t.Fatalf("docs/fencing.md has %d shell blocks", len(scripts))
+		t.Fatalf("docs/develop/fencing.md has %d shell blocks", len(scripts))
 	}
 	p := harness.NewProcess(t)
 	c := &tokenClients{addr: p.Addr, etcd: p.Client(), recipe: scripts[0], dir: t.TempDir()}

@@ -23,7 +23,7 @@ import (
 func startMember(t *testing.T, dir string) (address, version string) {
 	t.Helper()
 	if dir == "" {
-		page := harness.OpenPage(t, "migration.md")
+		page := harness.OpenPage(t, "operate/migration.md")
 		page.AddEtcd()
 		dir = page.Bin
 	}

@@ -50,7 +50,7 @@ func forEachRelease(t *testing.T, test func(t *testing.T, dir string)) {
 func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, hosts: harness.FreeHosts(t)}
-	c.page = harness.OpenPage(t, "migration-machines.md", "10.0.0.", c.hosts)
+	c.page = harness.OpenPage(t, "operate/migration-machines.md", "10.0.0.", c.hosts)
 	c.page.Timeout = 15 * time.Minute
 	if etcd == "" {
 		c.page.AddEtcd()
@@ -77,7 +77,7 @@ func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 
 // issueCertificates also creates the cluster token.
 func (c *cluster) issueCertificates() {
-	security := harness.OpenPage(c.t, "security.md", "10.0.0.", c.hosts)
+	security := harness.OpenPage(c.t, "operate/security.md", "10.0.0.", c.hosts)
 	security.Dir = c.page.Dir
 	security.Run("certificates")
 	in := func(name string) string { return filepath.Join(c.page.Dir, name) }

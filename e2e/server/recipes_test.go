@@ -19,7 +19,8 @@ import (
 func TestRecipesGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.NewProcess(t)
-	page := harness.OpenPage(t, "recipes.md", "latchkey lock ", "latchkey lock --endpoints "+s.Addr+" ")
+	page := harness.OpenPage(t, "develop/jobs.md", "latchkey lock ", "latchkey lock --endpoints "+s.Addr+" ")
+	page.Include("develop/elections.md")
 	if out := page.Run("leader"); !regexp.MustCompile(`leading with token \d+`).MatchString(out) {
 		t.Errorf("the leader printed %q", out)
 	}

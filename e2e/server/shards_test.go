@@ -258,11 +258,11 @@ func TestShardCallsNeedRoot(t *testing.T) {
 	}
 }
 
-// TestShardingGuide runs the commands of docs/sharding.md.
+// TestShardingGuide runs the commands of docs/operate/sharding.md.
 func TestShardingGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t, patient)
-	page := harness.OpenPage(t, "sharding.md", "localhost:2379", s.Addr)
+	page := harness.OpenPage(t, "operate/sharding.md", "localhost:2379", s.Addr)
 	page.Only(func(block string) bool { return !strings.HasPrefix(block, "scale-") }) // TestScaleOut runs those
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
 	for _, step := range []struct{ block, pattern string }{

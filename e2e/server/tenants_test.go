@@ -190,11 +190,11 @@ func TestTheStoreQuotaCountsIgnoredValues(t *testing.T) {
 	}
 }
 
-// TestQuotaGuide runs the quota commands of docs/overload.md.
+// TestQuotaGuide runs the quota commands of docs/operate/overload.md.
 func TestQuotaGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t)
-	page := harness.OpenPage(t, "overload.md", "localhost:2379", s.Addr)
+	page := harness.OpenPage(t, "operate/overload.md", "localhost:2379", s.Addr)
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
 	if out := page.Run("quotas"); !regexp.MustCompile(`0 of 500 +enforce\nPREFIX.*\n$`).MatchString(out) {
 		t.Errorf("the commands printed %s", out)

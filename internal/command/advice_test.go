@@ -55,14 +55,18 @@ func parseAdvice(advice string) error {
 
 // The parsers accept the flag values in the manual's prose. The pages' own tests run the code blocks.
 func TestAdvisedFlagValues(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
+	var pages []string
+	for _, folder := range []string{".", "develop", "operate", "reference"} {
+		found, err := filepath.Glob(filepath.Join("../../docs", folder, "*.md"))
+		if err != nil || len(found) == 0 {
+			t.Fatalf("found no pages in %s: %v", folder, err)
+		}
+		pages = append(pages, found...)
 	}
 	checked := 0
 	for _, path := range pages {
-		if name := filepath.Base(path); name == "testing.md" || name == "performance.md" {
-			continue // they quote the flags of development tools
+		if filepath.Base(path) == "performance.md" {
+			continue // it quotes the flags of development tools
 		}
 		page, err := os.ReadFile(path)
 		if err != nil {
@@ -85,7 +89,7 @@ func TestAdvisedFlagValues(t *testing.T) {
 
 // The remedy for frequent elections raises the timeout. A multiple of the round-trip time alone is below the minimum on a LAN.
 func TestAdvisedElectionTimeout(t *testing.T) {
-	page, err := os.ReadFile("../../docs/troubleshooting.md")
+	page, err := os.ReadFile("../../docs/operate/troubleshooting.md")
 	if err != nil {
 		t.Fatal(err)
 	}

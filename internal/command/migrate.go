@@ -33,7 +33,7 @@ func migrateCommand(s Streams) *cobra.Command {
 
 --endpoints must list every member of the old cluster, which then refuses all
 writes. The command renews its leases, and exits with 0 after you have stopped
-it. Start the new cluster only then. See docs/migration.md.
+it. Start the new cluster only then. See docs/operate/migration.md.
 
 With --rehearse, the command freezes nothing. It prints the expected pauses, and
 exits with 1 if a lease is too short for them.`,

@@ -56,4 +56,4 @@ func (m *Member) SayWaitingForQuorum(ctx context.Context, network peer.Network) 
 }
 
 const unreachableHint = "this node reaches a majority, but the other members may not reach it at its registered peer URLs; " +
-	"if its address has changed, run etcdctl member update (see Move a node in docs/membership.md), and otherwise check their logs"
+	"if its address has changed, run etcdctl member update (see Move a node in docs/operate/membership.md), and otherwise check their logs"

@@ -24,7 +24,7 @@ func (m *machine) relocate(t *testing.T) (url string) {
 	return "http://" + addrs[0]
 }
 
-// This follows "Change all addresses" in docs/membership.md.
+// This follows "Change all addresses" in docs/operate/membership.md.
 func TestChangeAllAddresses(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, "--initial-splits=m")

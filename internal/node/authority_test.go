@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 )
 
-// The steps of docs/security.md. After each changed file, all nodes can open new connections to each other.
+// The steps of docs/operate/security.md. After each changed file, all nodes can open new connections to each other.
 func TestAuthorityRotation(t *testing.T) {
 	t.Parallel()
 	c, dir, old, next := newCluster(t, 3, secretToken), t.TempDir(), testcert.NewAuthority(t, "old"), testcert.NewAuthority(t, "next")

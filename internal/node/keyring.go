@@ -24,7 +24,7 @@ func (n *Node) openKeyring(o *Options) error {
 func (n *Node) sayPublicToken(c *config.Config, k keyring.Config) {
 	if k.Offer == nil && !identity.PublicToken(c.ClusterToken) && n.keyring.Mismatch() != nil && identity.PublicSecret(k.Stored.Current.Join) {
 		n.log.Warn("this cluster has the public default token; to replace it by --initial-cluster-token, " +
-			"restart each node with --change-cluster-token (see docs/security.md)")
+			"restart each node with --change-cluster-token (see docs/operate/security.md)")
 	}
 }
 

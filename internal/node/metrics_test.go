@@ -61,11 +61,11 @@ var dashboards = strings.Fields(`
 	etcd_grpc_proxy_cache_keys_total etcd_grpc_proxy_cache_hits_total etcd_grpc_proxy_cache_misses_total
 `)
 
-// listed returns the names in the parts of docs/metrics.md: of what each node serves,
+// listed returns the names in the parts of docs/reference/metrics.md: of what each node serves,
 // what nodes serve that know others, and what none does.
 func listed(t *testing.T) (served, between, missing []string) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func measured(t *testing.T, n *Node) map[string]float64 {
 	return sums
 }
 
-// TestMetricsPage checks that docs/metrics.md is true, and speaks of every name that
+// TestMetricsPage checks that docs/reference/metrics.md is true, and speaks of every name that
 // etcd's dashboards read: each is served, or listed with the reason.
 func TestMetricsPage(t *testing.T) {
 	n := newMeasuredNode(t)

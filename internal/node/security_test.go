@@ -94,7 +94,7 @@ func (g *guarded) request(client *tls.Config, url, body string, header ...string
 	return resp.StatusCode, string(text)
 }
 
-// TestSecurityPage checks refusals that docs/security.md promises.
+// TestSecurityPage checks refusals that docs/operate/security.md promises.
 func TestSecurityPage(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t)

@@ -16,7 +16,7 @@ var ErrDisagree = errors.New("log and state disagree")
 
 // remedy says what to do about ErrDisagree.
 const remedy = "put the node's most recent data directory back, or replace the node: remove the member, add it again, " +
-	"and start it with an empty directory (etcdctl member remove, member add; see docs/membership.md)"
+	"and start it with an empty directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
 // logEnd describes the end of a replica's stored log before the replica starts.
 type logEnd struct {

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from conftest import PATIENCE
 
-PAGE = Path(__file__).parents[3] / "docs" / "python.md"
+PAGE = Path(__file__).parents[3] / "docs" / "develop" / "python.md"
 
 
 def test_examples(server):

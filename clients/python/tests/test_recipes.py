@@ -18,7 +18,7 @@ from conftest import eventually, free_address
 import latchkey
 from latchkey._responses import ACQUIRE, OPEN_SESSION, RANGE
 
-PAGE = Path(__file__).parents[3] / "docs" / "recipes.md"
+PAGE = Path(__file__).parents[3] / "docs" / "develop" / "jobs.md"
 PYTHON = "/usr/bin/python3", Path(__file__).with_name("fake_clock.py")
 CELERY = "celery", "-A", "tasks"
 ZONES = "America/Los_Angeles", "Asia/Kathmandu", "UTC"

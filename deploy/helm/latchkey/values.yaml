@@ -9,7 +9,7 @@ replicas: 3
 clusterState: auto
 # A Secret whose key "token" holds the cluster token. If empty, the chart generates one. Set it if you deploy with `helm template`.
 tokenSecret: ""
-# Replace the running cluster's token by that in tokenSecret (docs/security.md).
+# Replace the running cluster's token by that in tokenSecret (docs/operate/security.md).
 changeToken: false
 
 tls:
@@ -46,13 +46,13 @@ autoRepair: true
 # Let empty pods create an empty cluster beside the backups of a lost one. Unset it after the cluster has formed.
 # With backup.autoRestore, it only lets them start although the bucket is missing.
 allowEmptyCluster: false
-# The backup that templates/restore.yaml restores. Set it only as docs/disasters.md shows, never in a release.
+# The backup that templates/restore.yaml restores. Set it only as docs/operate/disasters.md shows, never in a release.
 restoreFrom: ""
 # An image with a shell. If set, each restore Job waits in its container "upload" until you have copied the backup to
-# restoreFrom, a path in /tmp (docs/migration-kubernetes.md).
+# restoreFrom, a path in /tmp (docs/operate/migration-kubernetes.md).
 restoreUploadImage: ""
 # The volume claims from which templates/recover.yaml builds a backup, and further flags of `latchkey recover`.
-# Set them only as docs/disasters.md shows, never in a release.
+# Set them only as docs/operate/disasters.md shows, never in a release.
 recoverFrom: []
 recoverArgs: []
 

@@ -1,4 +1,4 @@
-// Runs the acquire function of docs/lock-api.md: node fetch_driver.mjs MODULE URL
+// Runs the acquire function of docs/reference/lock-api.md: node fetch_driver.mjs MODULE URL
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 

@@ -1,5 +1,5 @@
 // Package endurance runs a mixed load under faults on a cluster with all features at once: TLS, authentication, quotas,
-// scheduled backups, automatic membership, resharding and replica moves. See docs/testing.md.
+// scheduled backups, automatic membership, resharding and replica moves. See docs/design/testing.md.
 package endurance
 
 import (

@@ -31,13 +31,13 @@ func TestErrorCodesOfLowerLayers(t *testing.T) {
 }
 
 func TestErrorCodesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/lock-api.md")
+	page, err := os.ReadFile("../../../docs/reference/lock-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, code := range slices.AppendSeq(slices.Collect(maps.Values(codesByText)), maps.Values(codesByStatus)) {
 		if !strings.Contains(string(page), "`"+string(code)+"`") {
-			t.Errorf("docs/lock-api.md does not list %s", code)
+			t.Errorf("docs/reference/lock-api.md does not list %s", code)
 		}
 	}
 }

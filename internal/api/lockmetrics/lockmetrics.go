@@ -16,7 +16,7 @@ import (
 // Outcome is the result of an acquire request.
 type Outcome int
 
-// The outcomes, which docs/metrics.md describes.
+// The outcomes, which docs/reference/metrics.md describes.
 const (
 	Granted Outcome = iota
 	Busy

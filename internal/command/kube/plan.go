@@ -78,5 +78,5 @@ func (r *rollout) next() (_ *pod, reason string) {
 	if r.down && len(r.outdated) > 0 {
 		return r.outdated[0], "no pod is ready"
 	}
-	return nil, "waiting for " + strings.Join(r.unavailable, ", ") + " to become available; if that lasts, see Upgrades in docs/install.md"
+	return nil, "waiting for " + strings.Join(r.unavailable, ", ") + " to become available; if that lasts, see Upgrades in docs/operate/kubernetes.md"
 }

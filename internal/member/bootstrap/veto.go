@@ -203,6 +203,6 @@ func (g *Guard) noteBackups(found Backups, err error) {
 		e.backups, e.restorable = "--backup-url has a verified backup, which the nodes restore if all are empty", true
 	default:
 		e.backups = "--backup-url has a verified backup, " + found.Name +
-			"; if that cluster is lost, restart the nodes with --initial-cluster-state=auto and --auto-restore, or restore it by hand (see docs/disasters.md)" + remedy
+			"; if that cluster is lost, restart the nodes with --initial-cluster-state=auto and --auto-restore, or restore it by hand (see docs/operate/disasters.md)" + remedy
 	}
 }

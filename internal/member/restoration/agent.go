@@ -209,7 +209,7 @@ func (r *run) step(ctx context.Context) (id datadir.Identity, done bool, err err
 	}
 	if obstacle := now.checkRestorable(); obstacle != nil {
 		if slices.ContainsFunc(now, func(a response) bool { return a.Newest != "" }) {
-			r.waitLog().Warn("not restoring a backup until every listed node is empty; see docs/disasters.md", slog.String("reason", obstacle.Error()))
+			r.waitLog().Warn("not restoring a backup until every listed node is empty; see docs/operate/disasters.md", slog.String("reason", obstacle.Error()))
 		}
 		return id, false, nil
 	}

@@ -193,7 +193,7 @@ func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
 	f := backups.examine(ctx, g.c.Store, g.cluster().ID, current)
 	if f.successor != 0 {
 		g.detected.Store(true)
-		g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/disasters.md",
+		g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/operate/disasters.md",
 			slog.String("successor", fmt.Sprintf("%016x", f.successor)), slog.Int64("revision", current), slog.Int64("successor_revision", f.revision))
 	}
 	return f, nil

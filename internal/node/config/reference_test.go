@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "regenerate the reference in docs/configuration.md")
+var update = flag.Bool("update", false, "regenerate the reference in docs/reference/configuration.md")
 
-// docs/configuration.md matches the table of settings.
+// docs/reference/configuration.md matches the table of settings.
 func TestReference(t *testing.T) {
 	const (
-		path    = "../../../docs/configuration.md"
+		path    = "../../../docs/reference/configuration.md"
 		command = "go test ./internal/node/config -run Reference -update"
 		marker  = "<!-- The rest is generated: " + command + " -->\n"
 	)
@@ -29,7 +29,7 @@ func TestReference(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if string(page) != want {
-		t.Errorf("docs/configuration.md is stale; run %s", command)
+		t.Errorf("docs/reference/configuration.md is stale; run %s", command)
 	}
 }
 
@@ -89,7 +89,7 @@ func writeNames(b *strings.Builder, all []option, selected func(option) bool) {
 
 // The configuration file of the systemd example is valid and causes no warning.
 func TestSystemdExample(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/operations.md")
+	page, err := os.ReadFile("../../../docs/operate/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

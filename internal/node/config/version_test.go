@@ -19,9 +19,10 @@ func TestVersionsAgree(t *testing.T) {
 		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
 		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
-		"docs/install.md":                 artifact,
-		"docs/python.md":                  artifact,
-		"docs/java.md":                    artifact,
+		"docs/operate/install.md":         artifact,
+		"docs/operate/kubernetes.md":      artifact,
+		"docs/develop/python.md":          artifact,
+		"docs/develop/java.md":            artifact,
 	} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
 		found := regexp.MustCompile(pattern).FindAllSubmatch(text, -1)

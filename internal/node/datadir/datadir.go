@@ -66,7 +66,7 @@ const (
 
 // Lost says what to do about a node whose data can't be put back.
 const Lost = "or replace the node: remove the member, add it again, and start it with an empty " +
-	"directory (etcdctl member remove, member add; see docs/membership.md)"
+	"directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
 // etcdParts are what etcd keeps below a data directory: its state, and its log unless
 // that is kept elsewhere.
@@ -263,7 +263,7 @@ func refuseEtcd(c Config) error {
 			_, err := c.FS.Stat(path)
 			if err == nil {
 				return fmt.Errorf("%w: found %s, which Latchkey cannot read; create a cluster in another --data-dir from an etcd snapshot "+
-					"(latchkey snapshot restore), or copy the keys with etcdctl make-mirror (see docs/migration.md)", ErrEtcd, path)
+					"(latchkey snapshot restore), or copy the keys with etcdctl make-mirror (see docs/operate/migration.md)", ErrEtcd, path)
 			}
 			if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 				return fmt.Errorf("check for etcd data: %w", err)

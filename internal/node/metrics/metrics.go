@@ -1,4 +1,4 @@
-// Package metrics exports a node's Prometheus metrics for the layers below the API. docs/metrics.md lists them.
+// Package metrics exports a node's Prometheus metrics for the layers below the API. docs/reference/metrics.md lists them.
 package metrics
 
 import (

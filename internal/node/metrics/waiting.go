@@ -9,7 +9,7 @@ import (
 // Reason says why a node does not serve clients yet.
 type Reason string
 
-// docs/metrics.md describes the reasons.
+// docs/reference/metrics.md describes the reasons.
 const (
 	NotWaiting  Reason = ""
 	WaitLoading Reason = "loading"

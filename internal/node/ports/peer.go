@@ -83,7 +83,7 @@ func WarnOfUncheckedAddresses(c *config.Config, byDefault bool, log *slog.Logger
 	certified := servesPeerTLS(c) && (t.TrustedCAFile != "" || t.ClientCertAuth)
 	if certified && AddressCheck(t, byDefault) == peer.WarnOfAddresses {
 		log.Warn("this cluster was created by an earlier release, so peers may connect from addresses that their certificates do not name; " +
-			"pass --peer-verify-client-san to reject them, or --peer-skip-client-san-verification to allow them (see docs/security.md)")
+			"pass --peer-verify-client-san to reject them, or --peer-skip-client-san-verification to allow them (see docs/operate/security.md)")
 	}
 }
 

@@ -83,7 +83,7 @@ func (s *Startup) WatchForTwins(ctx context.Context) {
 			probing.Go(func() {
 				if s.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
 					s.c.Log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
-						"stop one of the clusters (see docs/troubleshooting.md)",
+						"stop one of the clusters (see docs/operate/troubleshooting.md)",
 						slog.String("member", s.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
 				}
 			})

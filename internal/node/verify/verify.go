@@ -229,7 +229,7 @@ func (v *Verifier) accuse(ctx context.Context, shardID uint64, at shard.Fingerpr
 		for node, sum := range sums {
 			hashes[fmt.Sprintf("%x", node)] = fmt.Sprintf("%08x", sum)
 		}
-		v.c.Log.Error("replicas differ: rejecting writes; keep all data directories, because the majority can be wrong, and see docs/troubleshooting.md",
+		v.c.Log.Error("replicas differ: rejecting writes; keep all data directories, because the majority can be wrong, and see docs/operate/troubleshooting.md",
 			slog.String("corrupt", corruptName(member)), slog.Uint64("shard", shardID), slog.Int64("revision", at.Rev),
 			slog.Int64("compacted", at.Floor), slog.Any("hashes", hashes))
 		if err := v.c.Raise(ctx, member); err != nil && ctx.Err() == nil {

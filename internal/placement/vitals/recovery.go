@@ -3,7 +3,7 @@ package vitals
 // Precondition names a precondition of recovery. It is the label of RecoveryBlocked.
 type Precondition string
 
-// docs/check.md describes the preconditions.
+// docs/operate/check.md describes the preconditions.
 const (
 	Token        Precondition = "token"
 	TokenChange  Precondition = "token_change"

@@ -1,5 +1,5 @@
 // Package vitals keeps a short history of the metrics that deploy/prometheus/alerts.yaml uses, so that
-// latchkey check can evaluate the same conditions without Prometheus. See docs/check.md.
+// latchkey check can evaluate the same conditions without Prometheus. See docs/operate/check.md.
 package vitals
 
 import "time"

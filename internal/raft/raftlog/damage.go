@@ -8,7 +8,7 @@ import (
 
 // remedy says what to do about a damaged log.
 const remedy = "check the disk, then put an intact copy of the file back, or replace the node: remove the member, add it " +
-	"again, and start it with an empty directory (etcdctl member remove, member add; see docs/membership.md)"
+	"again, and start it with an empty directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
 var (
 	// errMissing is returned for a file that is gone.

@@ -34,8 +34,10 @@ func TestQuotedMessages(t *testing.T) {
 		}
 	}
 	all := pages(t, os.DirFS(root(t)))
-	page := all["docs/operations.md"] + all["docs/troubleshooting.md"] + all["docs/security.md"] + all["docs/backup.md"] + all["docs/disasters.md"] +
-		all["docs/membership.md"] + all["docs/upgrading.md"] + all["docs/upgrading-before-1.md"]
+	var page string
+	for _, name := range strings.Fields("cluster troubleshooting security backup disasters membership upgrading upgrading-before-1") {
+		page += all["docs/operate/"+name+".md"]
+	}
 	n := 0
 	for _, q := range quoted.FindAllStringSubmatch(page, -1) {
 		text := strings.Join(strings.Fields(q[1]), " ")

@@ -43,15 +43,15 @@ func Receive[T any](t *testing.T, values <-chan T) (value T) {
 	return value
 }
 
-// CheckRecipe fails the test unless an adapter's example, which the compiler checks, has its code from docs/recipes.md.
-func CheckRecipe(t *testing.T, adapter string) {
+// CheckRecipe fails the test unless an adapter's example, which the compiler checks, has its code from a page of the manual.
+func CheckRecipe(t *testing.T, adapter, page string) {
 	t.Helper()
 	read := func(path string) string {
 		text, err := os.ReadFile(path)
 		Check(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	_, rest, found := strings.Cut(read("docs/recipes.md"), "```go "+adapter+"\n")
+	_, rest, found := strings.Cut(read(page), "```go "+adapter+"\n")
 	if recipe, _, _ := strings.Cut(rest, "```"); !found || !strings.Contains(read("adapters/"+adapter+"/example_test.go"), recipe) {
 		t.Errorf("the example differs from the recipe:\n%s", recipe)
 	}

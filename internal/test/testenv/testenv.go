@@ -1,5 +1,5 @@
 // Package testenv gives randomized tests their seeds and sizes. Both depend on the test
-// tier, which docs/testing.md describes.
+// tier, which docs/design/testing.md describes.
 package testenv
 
 import (

@@ -107,7 +107,7 @@ func (c *checking) checkConnections(id uint64, r vitals.Report) {
 }
 
 func (c *checking) checkBudgets(name string, r vitals.Report) {
-	const remedy = "if this lasts, find the heaviest clients in the node's console (see docs/overload.md)"
+	const remedy = "if this lasts, find the heaviest clients in the node's console (see docs/operate/overload.md)"
 	for _, budget := range labels(r, vitals.BudgetRefusals) {
 		if r.Series[vitals.BudgetRefusals][budget].Increase > 0 {
 			c.warnings.add(fmt.Sprintf("the %s budget of %s refused clients in the last 2 minutes", budget, name), remedy, name)

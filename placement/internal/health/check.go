@@ -202,11 +202,11 @@ func (c *checking) checkSettings() {
 	for _, a := range c.State.Alarms {
 		if a.Member == migrationMember && a.Type == pb.AlarmType_CORRUPT {
 			c.problems.add("latchkey migrate has frozen the cluster with a CORRUPT alarm, so it rejects writes",
-				"finish the migration (see docs/migration.md); etcdctl alarm disarm cancels it, and is safe only if the new cluster has never started")
+				"finish the migration (see docs/operate/migration.md); etcdctl alarm disarm cancels it, and is safe only if the new cluster has never started")
 			continue
 		}
 		name := nameOf(c.State, a.Member)
-		remedy := "fix the cause (see Disks in docs/troubleshooting.md), then run etcdctl alarm disarm"
+		remedy := "fix the cause (see Disks in docs/operate/troubleshooting.md), then run etcdctl alarm disarm"
 		if a.Type == pb.AlarmType_NOSPACE {
 			remedy = "find the largest prefixes with latchkey usage, " + remedy
 		}

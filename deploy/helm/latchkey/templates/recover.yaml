@@ -1,7 +1,7 @@
-{{- /* These objects build a backup from the volumes that survive a lost quorum, and are no part of a release. See docs/disasters.md. */}}
+{{- /* These objects build a backup from the volumes that survive a lost quorum, and are no part of a release. See docs/operate/disasters.md. */}}
 {{- if .Values.recoverFrom }}
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
-{{- fail "recoverFrom is only for helm template --show-only templates/recover.yaml; see docs/disasters.md" }}
+{{- fail "recoverFrom is only for helm template --show-only templates/recover.yaml; see docs/operate/disasters.md" }}
 {{- end }}
 {{- $name := include "latchkey.name" . }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: recover" (include "latchkey.helperLabels" .) }}

@@ -1,7 +1,7 @@
-{{- /* These objects fill the volumes before an installation, and are no part of a release. See docs/disasters.md. */}}
+{{- /* These objects fill the volumes before an installation, and are no part of a release. See docs/operate/disasters.md. */}}
 {{- if .Values.restoreFrom }}
 {{- if lookup "v1" "ServiceAccount" .Release.Namespace "default" }}
-{{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/disasters.md" }}
+{{- fail "restoreFrom is only for helm template --show-only templates/restore.yaml; see docs/operate/disasters.md" }}
 {{- end }}
 {{- if list .Values.extraArgs .Values.extraEnv | toJson | regexMatch "-initial-cluster-token|LATCHKEY_INITIAL_CLUSTER_TOKEN" }}
 {{- fail "a restore would ignore the token in extraArgs or extraEnv; move it into a Secret, and set tokenSecret" }}

@@ -40,7 +40,7 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
   podManagementPolicy: Parallel
   # The updater replaces the pods. Kubernetes would take one even while another is down.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
-  # Clients need this long to reconnect (docs/performance.md, "Rolling restarts").
+  # Clients need this long to reconnect (docs/reference/performance.md, "Rolling restarts").
   minReadySeconds: 20
   selector:
     matchLabels: {{- include "latchkey.selector" . | nindent 6 }}

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	harness.Run(m)
 }
 
-// newManager is the recipe in docs/recipes.md.
+// newManager is the recipe in docs/develop/elections.md.
 func newManager(c *client.Client, config *rest.Config) (manager.Manager, *k8slock.Lock, error) {
 	lock := k8slock.New(c, "leader/controller", os.Getenv("POD_NAME"))
 	mgr, err := manager.New(config, manager.Options{

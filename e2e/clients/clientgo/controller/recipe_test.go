@@ -14,7 +14,7 @@ func TestRecipeIsTested(t *testing.T) {
 		testbed.Check(t, err)
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
-	_, rest, found := strings.Cut(read("docs/recipes.md"), "```go controller-runtime\n")
+	_, rest, found := strings.Cut(read("docs/develop/elections.md"), "```go controller-runtime\n")
 	recipe, _, _ := strings.Cut(rest, "```")
 	if !found || !strings.Contains(read("e2e/clients/clientgo/controller/controller_test.go"), recipe) {
 		t.Errorf("newManager differs from the recipe:\n%s", recipe)

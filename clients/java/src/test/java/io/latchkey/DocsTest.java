@@ -16,7 +16,7 @@ import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Compiles and runs the Java examples of docs/java.md. */
+/** Compiles and runs the Java examples of docs/develop/java.md. */
 class DocsTest extends WithServer {
     private static final String IMPORTS =
             "import io.latchkey.*; import java.time.*; import java.util.*; import java.util.concurrent.*;\n"
@@ -29,7 +29,7 @@ class DocsTest extends WithServer {
 
     @Test
     void examples(@TempDir Path dir) throws Exception {
-        String page = Files.readString(Path.of("../../docs/java.md")).replace("127.0.0.1:2379", server.address);
+        String page = Files.readString(Path.of("../../docs/develop/java.md")).replace("127.0.0.1:2379", server.address);
         String tested = source("FencingWorker").replaceAll("(?m)^    ", "");
         List<String> programs = new ArrayList<>();
         StringBuilder snippets = new StringBuilder();

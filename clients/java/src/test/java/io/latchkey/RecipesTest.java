@@ -33,7 +33,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Runs the Java code of docs/recipes.md as printed. Each host has a wall clock that the test sets. */
+/** Runs the Java code of docs/develop/jobs.md as printed. Each host has a wall clock that the test sets. */
 class RecipesTest extends WithServer {
     /** 03:00 in Berlin on the last day of winter time, and on the next day. */
     private static final Instant TICK = Instant.parse("2027-03-27T02:00:00Z");
@@ -51,7 +51,7 @@ class RecipesTest extends WithServer {
 
     @BeforeAll
     static void compile(@TempDir Path dir) throws Exception {
-        String page = Files.readString(Path.of("../../docs/recipes.md"));
+        String page = Files.readString(Path.of("../../docs/develop/jobs.md"));
         String methods = Pattern.compile("(?s)```java\n(.*?)```").matcher(page).results()
                 .map(block -> "public " + block.group(1)).collect(Collectors.joining());
         Path file = Files.writeString(dir.resolve("Recipes.java"),
