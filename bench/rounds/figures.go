@@ -63,6 +63,8 @@ type figure struct {
 	baseline string
 	// checked makes the figure fail unless checkLoad passes. It must be the only one of its group.
 	checked bool
+	// lengthFactor multiplies the duration of the measurement, unless it is 0.
+	lengthFactor int
 }
 
 // locks reports whether the work is of locks, as any store has them.
@@ -88,7 +90,7 @@ var (
 )
 
 // figures is all that is measured.
-var figures = []group{
+var figures = append(summary(), []group{
 	{title: "Three nodes, few clients", nodes: 3, figures: []figure{
 		{key: "idle", title: "idle (an operation is a second)", shards: each, metric: serverCPU},
 		{key: "put-1", title: "put, 1 client", work: work("put", 1), shards: each, metric: p50},
@@ -174,7 +176,7 @@ var figures = []group{
 			key: "leases", title: "100,000 leases with a key each, 512 clients", work: work("leases", 512, "-keys", "100000"), shards: one, metric: memory, counted: true,
 		},
 	}},
-}
+}...)
 
 // production is the load of stream-2048 on four shards with some settings, compared with the same cluster without them.
 func production(key, title string, s settings) group {

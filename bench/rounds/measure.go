@@ -88,7 +88,7 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 			add(f, s, failed)
 			continue
 		}
-		s, failed := b.warmedFor(f, v).figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
+		s, failed := b.timedFor(f, v).figure(ctx, r, f, fmt.Sprintf("%s.%s.shards%d.round%d", f.key, v.server.name, v.shards, round+1))
 		if failed == nil && f.checked {
 			failed = r.checkLoad(ctx, g.settings, v.shards)
 		}
@@ -106,8 +106,9 @@ func (b bench) measure(ctx context.Context, g group, v variant, round int) (samp
 // registrationWarmup is the time after which sessions with scattered locks have most of their lasting registrations.
 const registrationWarmup = 10 * time.Second
 
-// warmedFor returns the settings with the warm-up that a figure needs on a variant.
-func (b bench) warmedFor(f figure, v variant) bench {
+// timedFor returns the settings with the warm-up and the duration that a figure needs on a variant.
+func (b bench) timedFor(f figure, v variant) bench {
+	b.duration *= time.Duration(max(1, f.lengthFactor))
 	if f.scatters() && v.shards > 1 {
 		b.warmup = max(b.warmup, registrationWarmup)
 	}

@@ -38,6 +38,7 @@ func (p page) write(folder string) error {
 	}
 	files := map[string][]byte{
 		filepath.Join(folder, "results.json"): append(raw, '\n'),
+		filepath.Join(charts, "ratios.svg"):   []byte(p.ratioChart().SVG()),
 		filepath.Join(folder, "RESULTS.md"):   []byte(p.markdown(chartsFolder)),
 	}
 	for _, g := range p.groups {

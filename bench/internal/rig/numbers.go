@@ -31,14 +31,16 @@ func Median(values []float64) float64 {
 
 // Ratio returns the median of the ratios of two metrics in the same round, and NaN if
 // there is no round with both.
-func Ratio(of, to map[int]float64) float64 {
-	var ratios []float64
+func Ratio(of, to map[int]float64) float64 { return Median(Ratios(of, to)) }
+
+// Ratios returns the ratio of two metrics for each round that has both, in no particular order.
+func Ratios(of, to map[int]float64) (ratios []float64) {
 	for round, v := range of {
 		if base, ok := to[round]; ok && base > 0 {
 			ratios = append(ratios, v/base)
 		}
 	}
-	return Median(ratios)
+	return ratios
 }
 
 // Number prints a value with four digits, or all before the point.
