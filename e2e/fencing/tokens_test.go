@@ -43,7 +43,7 @@ type tokenClients struct {
 // tokenRows are the rows of the table "Getting the token".
 var tokenRows = map[string]func(*tokenClients, context.Context) (int64, error){
 	"[Lock API](../reference/lock-api.md) | `fencing_token`":                                         (*tokenClients).lockAPI,
-	"[Package client](go.md) | `grant.Token()`":                                                      (*tokenClients).goClient,
+	"[Go client](go.md) | `grant.Token()`":                                                           (*tokenClients).goClient,
 	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":                    (*tokenClients).pythonDecorator,
 	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                             (*tokenClients).python,
 	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                                     (*tokenClients).java,

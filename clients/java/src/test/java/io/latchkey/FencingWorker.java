@@ -41,7 +41,7 @@ public final class FencingWorker {
     static void setOwner(Connection db, Grant grant, String owner) throws SQLException {
         db.setAutoCommit(false);
         try (PreparedStatement update = db.prepareStatement("UPDATE account SET owner = ? WHERE id = 7")) {
-            Fence.check(db, "account/7", grant.token()); // throws StaleTokenException if a later holder has written
+            Fence.check(db, "accounts/7", grant.token()); // throws StaleTokenException if a later holder has written
             update.setString(1, owner);
             update.executeUpdate();
             db.commit();

@@ -1,0 +1,79 @@
+//go:build clients
+
+package fencing
+
+import (
+	"database/sql"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+// TestPostgreSQLPrograms runs the schema and the complete programs of docs/develop/fencing.md.
+func TestPostgreSQLPrograms(t *testing.T) {
+	t.Parallel()
+	addr := harness.FreeAddr(t)
+	host, port, err := net.SplitHostPort(addr)
+	harness.Must(t, addr, err)
+	dsn := postgresOn(t, host, port)
+	db, err := sql.Open("pgx", dsn)
+	harness.Must(t, dsn, err)
+	t.Cleanup(func() { _ = db.Close() })
+	execute := func(statements string) {
+		t.Helper()
+		_, err := db.ExecContext(t.Context(), statements)
+		harness.Must(t, statements, err)
+	}
+	execute(blocks(t, "sql")[0])
+
+	node := harness.NewProcess(t)
+	save := func(language, name string) string {
+		t.Helper()
+		found := blocks(t, language)
+		if len(found) != 1 {
+			t.Fatalf("docs/develop/fencing.md has %d blocks of %s", len(found), language)
+		}
+		file := filepath.Join(t.TempDir(), name)
+		harness.Must(t, file, os.WriteFile(file, []byte(strings.ReplaceAll(found[0], "127.0.0.1:2379", node.Addr)), 0o600))
+		return file
+	}
+	java, err := harness.Java(save("java", "Fenced.java"), "/usr/share/java/postgresql.jar")
+	harness.Must(t, "java", err)
+	// Each program writes another owner.
+	programs := map[string][]string{
+		"alice": {"go", "run", save("go", "main.go")},
+		"bob":   {"/usr/bin/python3", "-B", save("python", "fenced.py")},
+		"carol": append(java, "jdbc:postgresql://"+addr+"/postgres?user=postgres"),
+	}
+	run := func(command []string, wantOwner string) (string, error) {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+		cmd.Env = append(os.Environ(), "DSN="+dsn, "PYTHONPATH=../../clients/python/src")
+		out, err := cmd.CombinedOutput()
+		var owner string
+		harness.Must(t, "read the owner", db.QueryRowContext(t.Context(), `SELECT owner FROM account WHERE id = 7`).Scan(&owner))
+		if owner != wantOwner {
+			t.Errorf("after %v, the owner is %q, want %q: %s", command, owner, wantOwner, out)
+		}
+		return string(out), err
+	}
+	for owner, command := range programs {
+		if out, err := run(command, owner); err != nil {
+			t.Errorf("%v: %v: %s", command, err, out)
+		}
+	}
+
+	// All programs must use this resource, or they would not fence each other.
+	execute(`UPDATE latchkey_fence SET last_fencing_token = last_fencing_token + 1000000 WHERE resource = 'accounts/7';
+		UPDATE account SET owner = 'nobody'`)
+	for _, command := range programs {
+		if out, err := run(command, "nobody"); err == nil || !strings.Contains(out, "a later holder has written") {
+			t.Errorf("%v with a stale token: %v: %s", command, err, out)
+		}
+	}
+}
