@@ -35,9 +35,9 @@ func TestOperations(t *testing.T) {
 	page.Include("operate/upgrading.md")
 	page.Include("operate/backup.md")
 	page.Include("operate/disasters.md")
-	// e2e/deploy and TestScalingPage cover the other blocks.
+	// e2e/deploy, TestScalingPage and TestSecurityGuide cover the other blocks.
 	page.Only(func(block string) bool {
-		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-")
+		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-") && !strings.HasPrefix(block, "tls-")
 	})
 	node := func(i int) []string {
 		return []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}

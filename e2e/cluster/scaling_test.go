@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestScalingPage runs the commands of docs/operate/membership.md for automatic membership. TestOperations runs the others.
+// TestScalingPage runs the commands of docs/operate/membership.md for automatic membership. TestOperations and TestSecurityGuide run the others.
 func TestScalingPage(t *testing.T) {
 	t.Parallel()
 	hosts := harness.FreeHosts(t)

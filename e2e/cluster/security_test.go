@@ -12,9 +12,11 @@ import (
 
 // TestSecurityGuide runs the commands of docs/operate/security.md: three nodes with TLS and
 // authentication, locks taken by a restricted user, a backup, and the rotation of the CA and the token.
+// It then replaces a node as docs/operate/membership.md shows.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
-	page := harness.OpenPage(t, "operate/security.md", "10.0.0.", harness.FreeHosts(t))
+	hosts := harness.FreeHosts(t)
+	page := harness.OpenPage(t, "operate/security.md", "10.0.0.", hosts)
 	page.Run("certificates")
 	var stops [3]func()
 	start := func(i int, replace ...string) {
@@ -35,6 +37,7 @@ func TestSecurityGuide(t *testing.T) {
 			t.Errorf("%s printed %q, want %q", block, out, want)
 		}
 	}
+	expect("locked\n", "verify")
 	expect("Authentication Enabled", "enable-auth")
 	page.Run("add-user")
 	expect("locked\n", "lock")
@@ -69,6 +72,28 @@ func TestSecurityGuide(t *testing.T) {
 	shell("touch release")
 	if err := holder.Wait(); err != nil {
 		t.Errorf("the holder lost its lock: %v", err)
+	}
+	page.AllRun()
+
+	shell("cp next/ca.key .")
+	stops[2]()
+	replaceWithTLS(t, page, hosts)
+}
+
+// replaceWithTLS replaces the stopped node n3 of the security page's cluster.
+func replaceWithTLS(t *testing.T, security *harness.Page, hosts string) {
+	t.Helper()
+	page := harness.OpenPage(t, "operate/membership.md", "10.0.0.", hosts)
+	page.Only(func(block string) bool { return strings.HasPrefix(block, "tls-") })
+	page.Dir = security.Dir
+	page.Env = append(page.Env, "ETCDCTL_USER=root:root-password", "ETCDCTL_CACERT=ca.crt",
+		fmt.Sprintf("ETCDCTL_ENDPOINTS=https://%[1]s1:2379,https://%[1]s2:2379", hosts))
+	page.Run("tls-certificate")
+	page.RunAgain("tls-remove")
+	page.RunAgain("tls-add")
+	page.Start("tls-start")
+	if out := page.Run("tls-verify"); strings.Count(out, " started ") != 3 || !strings.Contains(out, " n4 ") {
+		t.Errorf("members: %s", out)
 	}
 	page.AllRun()
 }
