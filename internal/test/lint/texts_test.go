@@ -20,7 +20,7 @@ var (
 	fenced = regexp.MustCompile("(?s)```.*?```")
 	// prose is a text of several words, as nodes log or print, and no command, flag or path.
 	prose    = regexp.MustCompile(`^[A-Za-z][A-Za-z',:;.… -]* [A-Za-z',:;.… -]+$`)
-	commands = regexp.MustCompile(`^(etcdctl|latchkey|member|curl|kubectl|systemctl|journalctl) `)
+	commands = regexp.MustCompile(`^(etcdctl|latchkey|member|curl|kubectl|systemctl|journalctl|docker|pip) `)
 	// gaps are what stands for a name or number: an ellipsis, or one capital letter.
 	gaps = regexp.MustCompile(`…| [XY]\b`)
 )
