@@ -12,7 +12,7 @@ import (
 var foreign = []string{
 	"ALARM NOSPACE", "ALARM CORRUPT",
 	"etcdserver: no leader", "etcdserver: mvcc: database space exceeded", "etcdserver: corrupt cluster",
-	"not enough started members", "address already in use", "etcdserver: request timed out",
+	"address already in use", "etcdserver: request timed out",
 }
 
 var (
