@@ -38,7 +38,7 @@ func (o options) locker(ctx context.Context, i int, c *clientv3.Client, name str
 	case "zookeeper":
 		return newZooLock(ctx, o.endpoint(i), name)
 	}
-	lock, err := o.session(ctx, i, c, ttl)
+	lock, err := o.session(ctx, i, c, o.ttl)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (o options) ownLocker(ctx context.Context, i int, c *clientv3.Client, name 
 	if !o.scatters() {
 		return o.locker(ctx, i, c, name(i, strconv.Itoa(i)))
 	}
-	lock, err := o.session(ctx, i, c, ttl)
+	lock, err := o.session(ctx, i, c, o.ttl)
 	if err != nil {
 		return nil, err
 	}

@@ -77,6 +77,7 @@ type options struct {
 	locks     int
 	over      int
 	among     int
+	ttl       int
 	limit     int64
 	past      bool
 	scatter   bool
@@ -108,6 +109,7 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.IntVar(&o.locks, "locks", 1, "`number` of locks that the clients share")
 	f.IntVar(&o.over, "over", 2, "`number` of equal parts of the keyspace over which a transaction's keys lie")
 	f.IntVar(&o.among, "among", 0, "`number` of writes of a client of which one is a transaction, 0 for none")
+	f.IntVar(&o.ttl, "ttl", ttl, "TTL of the sessions of -work lock, handoff and waiters, in `seconds`; -rates and -p99 use an hour")
 	f.Int64Var(&o.limit, "limit", 0, "`number` of keys that a range asks for, 0 for all")
 	f.BoolVar(&o.past, "past", false, "read at a past revision")
 	f.BoolVar(&o.scatter, "scatter", false, "in -work lock, take each lock of a session in a random part of the keyspace; ignored if -store has no such sessions")
@@ -144,8 +146,8 @@ func parse(args []string, out io.Writer) (options, error) {
 	if o.scatter && (o.work != "lock" || o.p99 > 0 || o.rates != nil) {
 		return o, errors.New("-scatter needs -work lock, without -rates and -p99")
 	}
-	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
-		return o, errors.New("clients, conns, keys, batch, locks, over and for must be positive")
+	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over, o.ttl) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
+		return o, errors.New("clients, conns, keys, batch, locks, over, ttl and for must be positive")
 	}
 	var err error
 	if o.tls, err = security.load(); err != nil {

@@ -6,17 +6,16 @@ import (
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
-// compactionFactor lengthens the fastest lock workload, so that a run of 30 s becomes long enough to fill the default
-// quota and include compactions.
-const compactionFactor = 6
-
 // summary returns the headline workloads. Each has its own cluster, so that none inherits the history of another.
+//
+// With -for 1m, the length factors let the Go client fill the default quota and cause a compaction, and let the puts
+// finish creating their keys. The long TTL keeps etcd in the comparison: it loses sessions of 60 s under that load.
 func summary() (groups []group) {
 	for _, f := range []figure{
-		{key: "client", title: "Lock cycles, Go client", work: work("lock", 2048, "-conns", "4"), api: "client", lengthFactor: compactionFactor},
+		{key: "client", title: "Lock cycles, Go client", work: work("lock", 2048, "-conns", "4", "-ttl", "3600"), api: "client", lengthFactor: 5},
 		{key: "handoff", title: "Contended hand-offs, lock API", work: work("handoff", 64, "-locks", "8"), api: "grpc"},
 		{key: "mutex", title: "Lock cycles, Mutex", work: work("lock", 256)},
-		{key: "put", title: "Puts", work: work("put", 512)},
+		{key: "put", title: "Puts", work: work("put", 512), lengthFactor: 2},
 	} {
 		f.key, f.shards, f.metric = "summary-"+f.key, one, rate
 		groups = append(groups, group{title: "Three nodes, summary: " + f.title, nodes: 3, figures: []figure{f}})

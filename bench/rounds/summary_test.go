@@ -37,16 +37,13 @@ func TestRatioChart(t *testing.T) {
 	}
 }
 
-func TestOnlyTheGoClientsSummaryRunsLonger(t *testing.T) {
-	b := bench{options: options{duration: 30 * time.Second}}
+func TestSummaryDurations(t *testing.T) {
+	b := bench{options: options{duration: time.Minute}}
+	var got []time.Duration
 	for _, g := range summary() {
-		f := g.figures[0]
-		want := 30 * time.Second
-		if f.key == "summary-client" {
-			want = 3 * time.Minute
-		}
-		if got := b.timedFor(f, variant{shards: 1}).duration; got != want {
-			t.Errorf("%s runs for %v, want %v", f.key, got, want)
-		}
+		got = append(got, b.timedFor(g.figures[0], variant{shards: 1}).duration)
+	}
+	if want := []time.Duration{5 * time.Minute, time.Minute, time.Minute, 2 * time.Minute}; !slices.Equal(got, want) {
+		t.Errorf("the workloads run for %v, want %v", got, want)
 	}
 }
