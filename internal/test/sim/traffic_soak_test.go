@@ -139,7 +139,7 @@ func measureTraffic(t *testing.T, size, shards int) (k costs) {
 	return k
 }
 
-// With -v, this prints the counts in docs/reference/performance.md.
+// With -v, this prints the counts.
 func TestTraffic(t *testing.T) {
 	measureTraffic(t, 3, 1)
 	measureTraffic(t, 3, 16)
