@@ -55,15 +55,22 @@ func alternating(first, second library) library {
 	}
 }
 
-func TestLanguagesFenceEachOther(t *testing.T) {
-	t.Parallel()
+// postgresForAllLanguages starts PostgreSQL on a TCP port, which JDBC needs, and connects to it.
+func postgresForAllLanguages(t *testing.T) (db *sql.DB, dsn, jdbcURL string) {
+	t.Helper()
 	addr := harness.FreeAddr(t)
 	host, port, err := net.SplitHostPort(addr)
 	harness.Must(t, addr, err)
-	dsn := postgresOn(t, host, port)
-	db, err := sql.Open("pgx", dsn)
+	dsn = postgresOn(t, host, port)
+	db, err = sql.Open("pgx", dsn)
 	harness.Must(t, dsn, err)
 	t.Cleanup(func() { _ = db.Close() })
+	return db, dsn, "jdbc:postgresql://" + addr + "/postgres?user=postgres"
+}
+
+func TestLanguagesFenceEachOther(t *testing.T) {
+	t.Parallel()
+	db, dsn, jdbcURL := postgresForAllLanguages(t)
 	java, err := harness.Java("testdata/Transactions.java", "/usr/share/java/postgresql.jar")
 	harness.Must(t, "java", err)
 	python := func(driver string) *holder {
@@ -72,7 +79,7 @@ func TestLanguagesFenceEachOther(t *testing.T) {
 	programs := map[string]*holder{
 		"psycopg2": python("psycopg2"),
 		"psycopg":  python("psycopg"),
-		"jdbc":     startHolder(t, java[0], append(java[1:], "jdbc:postgresql://"+addr+"/postgres?user=postgres")...),
+		"jdbc":     startHolder(t, java[0], append(java[1:], jdbcURL)...),
 	}
 	libraries := map[string]library{"go": throughSQL}
 	for name, program := range programs {

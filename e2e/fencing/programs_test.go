@@ -3,8 +3,6 @@
 package fencing
 
 import (
-	"database/sql"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,13 +15,7 @@ import (
 // TestPostgreSQLPrograms runs the schema and the complete programs of docs/develop/fencing.md.
 func TestPostgreSQLPrograms(t *testing.T) {
 	t.Parallel()
-	addr := harness.FreeAddr(t)
-	host, port, err := net.SplitHostPort(addr)
-	harness.Must(t, addr, err)
-	dsn := postgresOn(t, host, port)
-	db, err := sql.Open("pgx", dsn)
-	harness.Must(t, dsn, err)
-	t.Cleanup(func() { _ = db.Close() })
+	db, dsn, jdbcURL := postgresForAllLanguages(t)
 	execute := func(statements string) {
 		t.Helper()
 		_, err := db.ExecContext(t.Context(), statements)
@@ -48,7 +40,7 @@ func TestPostgreSQLPrograms(t *testing.T) {
 	programs := map[string][]string{
 		"alice": {"go", "run", save("go", "main.go")},
 		"bob":   {"/usr/bin/python3", "-B", save("python", "fenced.py")},
-		"carol": append(java, "jdbc:postgresql://"+addr+"/postgres?user=postgres"),
+		"carol": append(java, jdbcURL),
 	}
 	run := func(command []string, wantOwner string) (string, error) {
 		t.Helper()
