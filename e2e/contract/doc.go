@@ -40,6 +40,29 @@
 // A listener prints "event renewal_failed", "event failover ENDPOINT", or "event KIND NAME MILLISECONDS" for the
 // kinds acquired, acquire_failed, released and lost. A loss ends with its cause: expired, taken or hold_limit.
 //
+// # Ending a hold
+//
+// The modes "work" and "service" hold NAME in the way that the option form selects:
+//
+//	form=block    in a block that the client sees: Do, a with statement, or withLockAsync
+//	form=grant    as a grant that the worker releases itself
+//	form=lead     in the function of the leader helper
+//	form=elect    from a candidate's first callback until its second returns; only in mode "work"
+//	form=orphan   on a thread that drops the grant and ends, followed by a garbage collection; only in mode "work"
+//
+// Mode "work" prints "acquired TOKEN", and "stopping" when the client tells it to stop. It ignores that signal, and works
+// until the command "release". It then leaves the block or releases the grant, and prints "done" whatever the result.
+// The command "close" closes the client on a new thread, and "close_inside" on the thread of the work. Both print "closed"
+// when the call returns, or "close_failed" after an error. With form=elect, "step_down" steps down on a new thread.
+// The options listener and hold_at_most_ms apply, and a listener can report the cause "closed".
+//
+// Mode "service" repeats one piece of work on a worker thread, each time under a new hold. The work appends the line "begin"
+// to the file journal=PATH, prints "working", sleeps for work_ms despite any signal to stop, and appends "end". SIGTERM
+// closes the client: in a signal handler, a shutdown hook or the main goroutine. The process exits after the worker thread.
+//
+// Mode "claim" prints nothing at "start". At each command "try", it tries NAME once with hold_at_least_ms, and gives up after
+// wait_ms of an outage. It prints "ran TOKEN" after the release, "skipped" if the lock is busy, or "error TEXT".
+//
 // # Counting work
 //
 // The scenarios "fleet_*" and "burst" run behind a proxy that counts calls, streams and dials. It can delay responses,
