@@ -24,20 +24,21 @@ type release string
 // The releases that are upgraded from. Add a new one here, to .ci/apidiff, to internal/test/releases and to
 // the tests that list releases.
 const (
-	firstRelease  release = "dc980ad2e94d9591f2c17e3182ae0d0699c747fe"
-	secondRelease release = "45a4d849efb7d671827f46b9a8af2b972239d0c9"
-	thirdRelease  release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
-	fourthRelease release = "2aaab8f204de8da935381a474267b889e48ba359"
-	fifthRelease  release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
-	sixthRelease  release = "b1330f2cd39c0a505638df1ba877654310f64f51" // 1.1
+	firstRelease   release = "dc980ad2e94d9591f2c17e3182ae0d0699c747fe"
+	secondRelease  release = "45a4d849efb7d671827f46b9a8af2b972239d0c9"
+	thirdRelease   release = "9a75e2cd7b486836050addfeaf0ad8c0385f7b9e"
+	fourthRelease  release = "2aaab8f204de8da935381a474267b889e48ba359"
+	fifthRelease   release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
+	sixthRelease   release = "b1330f2cd39c0a505638df1ba877654310f64f51" // 1.1
+	seventhRelease release = "4b36292a96c0cce82ca94b76b22504c35c7e4f7e" // 1.2
 
 	// Only the soak tier builds other releases than these.
-	previousRelease = fifthRelease
-	latestRelease   = sixthRelease
+	previousRelease = sixthRelease
+	latestRelease   = seventhRelease
 )
 
 // latestVersion is the cluster version of latestRelease.
-const latestVersion = 15
+const latestVersion = 16
 
 // String returns the abbreviated commit.
 func (r release) String() string { return string(r[:7]) }

@@ -28,7 +28,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	if latestVersion == system.Version {
 		recent = append(recent, previousRelease) // an upgrade from the latest release leaves nothing to finalize
 	}
-	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, fifthRelease, latestRelease}) {
+	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, fifthRelease, sixthRelease, latestRelease}) {
 		t.Run(r.String(), func(t *testing.T) {
 			old := r.server(t)
 			t.Parallel()

@@ -27,7 +27,7 @@ const versionMetric = "latchkey_cluster_version"
 // acknowledged is lost, no lease ends that is kept, no watch misses anything and no lock
 // has two holders. When the last has been replaced, and not before, the cluster version is that of this build.
 func TestUpgradeNodeByNode(t *testing.T) {
-	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, thirdRelease, fourthRelease, fifthRelease, latestRelease}) {
+	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, latestRelease}) {
 		t.Run(r.String(), func(t *testing.T) { upgradeNodeByNode(t, r.server(t)) })
 	}
 }
