@@ -65,7 +65,11 @@ func runGoWorker(args []string) error {
 		case "cancel":
 			cancel()
 		case "close":
-			_ = w.locks.Close(ctx)
+			if args[0] == "work" {
+				go w.closeAndReport()
+			} else {
+				_ = w.locks.Close(ctx)
+			}
 		case "exit":
 			w.leave <- "release"
 			<-w.done
@@ -95,6 +99,7 @@ func (w *goWorker) run(ctx context.Context, mode string) {
 	}()
 	run := map[string]func(context.Context) error{
 		"lock": w.lock, "lead": w.lead, "elect": w.elect, "schedule": w.schedule, "fleet": w.fleet, "burst": w.burst,
+		"work": w.work, "service": w.serveUntilSIGTERM, "claim": w.claim,
 	}[mode]
 	if err := run(ctx); err != nil {
 		fmt.Println("error", err)
@@ -184,7 +189,8 @@ func (w *goWorker) listen(e client.Event) {
 	if e.Name != "" {
 		words = append(words, e.Duration.Milliseconds())
 	}
-	for word, cause := range map[string]error{"expired": client.ErrExpired, "taken": client.ErrTaken, "hold_limit": client.ErrHoldLimit} {
+	causes := map[string]error{"expired": client.ErrExpired, "taken": client.ErrTaken, "hold_limit": client.ErrHoldLimit, "closed": client.ErrClosed}
+	for word, cause := range causes {
 		if e.Kind == client.EventLost && errors.Is(e.Err, cause) {
 			words = append(words, word)
 		}

@@ -16,8 +16,8 @@ import (
 // listenerScenarios check the events that a listener gets, and that it cannot harm a holder.
 func listenerScenarios() []scenario {
 	return []scenario{
-		{"listener_release", func(e *env) { listenerHolds(e, "print", "release") }},
-		{"listener_throws_close", func(e *env) { listenerHolds(e, "throw", "close") }},
+		{"listener_release", func(e *env) { listenerHolds(e, "print") }},
+		{"listener_throws", func(e *env) { listenerHolds(e, "throw") }},
 		{"listener_timeout", listenerTimeout},
 		{"listener_faults", listenerFaults},
 		{"listener_expiry", listenerExpiry},
@@ -57,12 +57,12 @@ func (w *worker) wantNoReport() {
 	}
 }
 
-func listenerHolds(e *env, listener, command string) {
+func listenerHolds(e *env, listener string) {
 	e.connect(3)
 	w, _ := e.holder(longTTL, "listener="+listener)
 	w.wantReport("acquired", 0)
 	w.quiet(time.Second)
-	w.leave(command)
+	w.release()
 	w.wantReport("released", time.Second)
 	w.wantNoReport()
 }

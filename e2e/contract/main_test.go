@@ -105,7 +105,8 @@ func (e *env) scenarios() []scenario {
 	if e.nginx {
 		return all // the others have their own proxy or do not depend on one
 	}
-	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios(), fleetScenarios(), electScenarios(), e.transportScenarios())
+	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios(), fleetScenarios(), electScenarios(),
+		stopScenarios(), causeScenarios(), e.transportScenarios())
 }
 
 func runScenarios(t *testing.T, base env, scenarios []scenario) {
