@@ -17,6 +17,10 @@ import (
 // DefaultTTL is the TTL of the sessions that a Client opens by itself, unless Config.TTL or the call sets another.
 const DefaultTTL = 10 * time.Second
 
+// A connection with an open call, such as a watch, is closed if it stays silent for pingAfter and pingTimeout. gRPC allows no
+// shorter pingAfter. It also uses pingTimeout as the TCP user timeout, so a brief network outage must fit into that.
+const pingAfter, pingTimeout = 10 * time.Second, 5 * time.Second
+
 // Config configures Dial. Only Endpoints is required.
 type Config struct {
 	// Endpoints has the address or URL of every node.
@@ -33,13 +37,17 @@ type Config struct {
 // WithAddressRotation and clientv3's default logger, but does not log canceled requests. For another logger or other
 // settings, use New.
 //
-// The client connects to two random endpoints, and to others if those fail.
+// The client connects to two random endpoints, and to others if those fail. Calls and watches through Etcd leave a
+// node that hangs within 15 seconds.
 func Dial(config Config) (*Client, error) {
 	ttl := cmp.Or(config.TTL, DefaultTTL)
 	if len(config.Endpoints) == 0 || ttl < MinTTL {
 		return nil, fmt.Errorf("%w: Dial needs an endpoint and a TTL of at least %v", ErrOption, MinTTL)
 	}
-	settings := WithAddressRotation(clientv3.Config{Endpoints: config.Endpoints, TLS: config.TLS, DialOptions: standby.Options()})
+	settings := WithAddressRotation(clientv3.Config{
+		Endpoints: config.Endpoints, TLS: config.TLS, DialOptions: standby.Options(),
+		DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: pingTimeout,
+	})
 	if config.Credentials != nil {
 		settings = WithCredentials(settings, config.Credentials)
 	}

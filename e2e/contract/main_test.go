@@ -43,7 +43,7 @@ type language struct {
 var languages = []language{
 	{
 		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
-		extra: []scenario{{"many_waiters", manyGoWaiters}},
+		extra: []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
 	},
 	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true},
 	{name: "java", command: javaCommand, cycleCalls: 3},
