@@ -51,6 +51,9 @@ func (s *Session) acquire(ctx context.Context, name string, wait bool, opts []Op
 
 // acquireUnbounded leaves the bounds on the hold to its caller.
 func (s *Session) acquireUnbounded(ctx context.Context, name string, wait bool, o *options) (*Grant, error) {
+	if o.hold.least > 0 && s.c.lifts.count.Load() >= maxLifts {
+		return nil, errTooManyLifts
+	}
 	var m minimum
 	g, err := s.acquireBy(ctx, name, wait, func(sc *scope, sl *slot) (p place, err error) {
 		p, m, err = s.take(sc, line{slot: sl}, wait, o)
@@ -77,6 +80,9 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 	if err := sc.cause(); err != nil {
 		return nil, err
 	}
+	if err := s.c.lifts.complete(sc, name); err != nil {
+		return nil, err
+	}
 	sl, err := s.reserve(sc, name, wait)
 	if err != nil {
 		return nil, cmp.Or(s.life.cause(), err)
@@ -101,7 +107,7 @@ func (s *Session) acquireBy(ctx context.Context, name string, wait bool, take fu
 		if g = s.newGrant(sl, p); g != nil {
 			return g, nil
 		}
-		err = ErrClosed
+		err = cmp.Or(s.life.cause(), ErrClosed)
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -59,8 +60,8 @@ func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) erro
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if (s.closing || s.closed) && h.least > 0 {
-		return ErrClosed
+	if s.closing && h.least > 0 {
+		return cmp.Or(s.life.cause(), ErrClosed)
 	}
 	if h.least > 0 {
 		s.deliverLocked(grants)
@@ -75,17 +76,18 @@ func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) erro
 		g.bounds = &bounds{earliest: now.Add(h.least), held: common()}
 		if h.most > 0 {
 			g.bounds.limit = time.AfterFunc(h.most, func() {
+				_ = s.life.Err() // after a pause, the lease may have ended too
 				g.bounds.held.cancel(ErrHoldLimit)
-				_ = g.release(s.life, ErrHoldLimit) // after an error, the release continues in the background
+				_ = g.release(context.Background(), ErrHoldLimit) // after an error, the release continues in the background
 			})
-			context.AfterFunc(g.context().Context, g.bounds.stopLimit)
 		}
 	}
 	return nil
 }
 
+// stopLimit does nothing if b is nil.
 func (b *bounds) stopLimit() {
-	if b.limit != nil {
+	if b != nil && b.limit != nil {
 		b.limit.Stop()
 	}
 }

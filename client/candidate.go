@@ -15,13 +15,10 @@ type Candidate struct {
 	// running ends with the result of Err.
 	running context.Context //nolint:containedctx // the candidate's lifetime
 	stop    context.CancelCauseFunc
-	// resigned is closed after the last session has been closed, and done after the last callback has returned too.
-	resigned, done chan struct{}
-	onChange       func(fence.Token)
-	// notified is closed after both callbacks of the latest reported term have returned. Only serve changes it.
-	notified chan struct{}
-	// notifier calls onChange.
-	notifier goroutine
+	// done is closed after the last callback has returned and the last term has ended.
+	done chan struct{}
+	// onChange is nil if the program has passed no callback.
+	onChange func(fence.Token)
 
 	// mu protects the remaining fields.
 	mu sync.Mutex
@@ -34,9 +31,17 @@ type Candidate struct {
 type leadership struct {
 	held
 
-	token fence.Token
-	// stopped is closed when the candidate no longer waits for the term's callbacks.
-	stopped chan struct{}
+	grant *Grant
+	// block is nil if the candidate has no callback.
+	block *block
+}
+
+// stop ends the term for the program. The candidate resigns afterwards.
+func (l *leadership) stop(cause error) {
+	if l.block != nil {
+		l.block.stop(cause)
+	}
+	l.cancel(cause)
 }
 
 // Elect returns at once, and campaigns as Lead does until the candidate or the client is closed. A ttl of 0 selects the
@@ -46,60 +51,53 @@ type leadership struct {
 // separate goroutine and may call StepDown and Close. A panic is recovered and logged.
 //
 // When it gets 0, onChange should stop the leader's work and wait for it. The candidate resigns or campaigns again only
-// after that call has returned, or one TTL after the term's end. A callback that blocks for longer can miss a term.
+// after that call has returned. Without onChange, closing the client leaves the leader's lease to expire.
 func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(fence.Token)) *Candidate {
 	running, stop := context.WithCancelCause(c.open)
-	cand := &Candidate{
-		running: running, stop: stop,
-		resigned: make(chan struct{}), done: make(chan struct{}), notified: make(chan struct{}), elected: make(chan struct{}),
-		onChange: func(token fence.Token) {
-			if onChange != nil {
-				c.callBack("election callback", func() { onChange(token) })
-			}
-		},
+	cand := &Candidate{running: running, stop: stop, done: make(chan struct{}), elected: make(chan struct{})}
+	serve := cand.serveUnseen
+	if onChange != nil {
+		serve = cand.serve
+		cand.onChange = func(token fence.Token) { c.callBack("election callback", func() { onChange(token) }) }
 	}
-	close(cand.notified)
 	go func() {
-		var err error
-		for err == nil { // nil follows StepDown
-			err = c.lead(running, election, value, cmp.Or(ttl, c.ttl), cand.serve)
+		defer close(cand.done)
+		defer stop(ErrClosed) // if the callback has ended the goroutine
+		err := ErrReleased
+		for errors.Is(err, ErrReleased) { // it follows StepDown
+			err = c.lead(running, election, value, cmp.Or(ttl, c.ttl), serve)
 		}
 		if stop(err); !errors.Is(cand.Err(), ErrClosed) {
 			c.etcd.GetLogger().Sugar().Errorw("the candidate has left the election", "election", election, "error", err)
 		}
-		close(cand.resigned)
-		<-cand.notified
-		close(cand.done)
 	}()
 	return cand
 }
 
-// serve publishes a term, and waits for its end and its callbacks.
-func (c *Candidate) serve(g *Grant) error {
-	ctx, cancel := context.WithCancelCause(g.Context())
-	defer cancel(nil)
-	stop := context.AfterFunc(c.running, func() { cancel(ErrClosed) })
-	defer stop()
-	term := &leadership{held{ctx, cancel, g.s.life}, g.Token(), make(chan struct{})}
-	defer close(term.stopped)
-	if !c.publish(term) {
-		return nil
-	}
-	if c.awaitIdle(term) {
-		notified := make(chan struct{})
-		c.notified = notified
-		go func() {
-			defer close(notified)
-			c.notifier.record()
-			g.s.work.Load().runner.record()
-			c.onChange(term.token)
-			<-term.Done()
+// serve runs a term whose block is its two callbacks.
+func (c *Candidate) serve(g *Grant) (err, interrupted error) {
+	return g.run(c.running, func(b *block) error {
+		if c.publish(&leadership{b.held, g, b}) {
+			c.onChange(g.Token())
+			<-b.Done()
 			c.onChange(0)
-		}()
+		}
+		return nil
+	})
+}
+
+// serveUnseen runs a term without a callback. Nothing shows when its work has stopped, so at the candidate's end, only Close resigns.
+func (c *Candidate) serveUnseen(g *Grant) (err, interrupted error) {
+	term := &leadership{held: g.joined(c.running).held, grant: g}
+	defer term.cancel(nil)
+	if c.publish(term) {
+		<-term.Done()
+		if interrupted = context.Cause(term); errors.Is(interrupted, ErrClosed) {
+			return nil, interrupted
+		}
 	}
-	<-term.Done()
-	g.awaitStop(c.notified)
-	return nil
+	_ = g.Release(c.running) // after an error, the lease expires
+	return nil, interrupted
 }
 
 // publish makes a term the current one. It returns false if the candidate has ended.
@@ -112,21 +110,6 @@ func (c *Candidate) publish(term *leadership) bool {
 	close(c.elected)
 	c.term, c.elected = term, make(chan struct{})
 	return true
-}
-
-// awaitIdle waits for the callbacks of an earlier term. It returns false if they outlast this term.
-func (c *Candidate) awaitIdle(term *leadership) bool {
-	select {
-	case <-c.notified:
-		return true // even if the term has just ended, because Token may have revealed it
-	default:
-	}
-	select {
-	case <-c.notified:
-		return true
-	case <-term.Done():
-		return false
-	}
 }
 
 // current returns the term in progress, or else a channel that is closed when the next begins.
@@ -160,7 +143,7 @@ func (c *Candidate) await(ctx context.Context) *leadership {
 // right after a long pause of the process.
 func (c *Candidate) Token() fence.Token {
 	if term, _ := c.current(); term != nil {
-		return term.token
+		return term.grant.Token()
 	}
 	return 0
 }
@@ -171,7 +154,7 @@ func (c *Candidate) IsLeader() bool { return c.Token() != 0 }
 // Wait returns the token as soon as the candidate leads. It fails with Err or the cause of ctx.
 func (c *Candidate) Wait(ctx context.Context) (fence.Token, error) {
 	if term := c.await(ctx); term != nil {
-		return term.token, nil
+		return term.grant.Token(), nil
 	}
 	return 0, cmp.Or(c.Err(), context.Cause(ctx))
 }
@@ -180,25 +163,30 @@ func (c *Candidate) Wait(ctx context.Context) (fence.Token, error) {
 // and campaigns again at the end of the queue.
 func (c *Candidate) StepDown() {
 	if term, _ := c.current(); term != nil {
-		term.cancel(ErrReleased)
+		term.stop(ErrReleased)
 	}
 }
 
-// Close ends the candidate and resigns. It waits up to one TTL for the callback, and then up to two seconds for the
-// cluster. If the callback calls it, that happens in the background. It is idempotent.
+// Close ends the candidate, waits for the callback, and resigns. It waits up to two seconds for the cluster. If the callback
+// has called Close, or does not return within one TTL, the candidate resigns in the background after it has returned.
+// Close is idempotent.
 func (c *Candidate) Close() {
 	c.stop(ErrClosed)
-	if c.notifier.isCurrent() {
-		return
-	}
 	c.mu.Lock()
 	term := c.term
 	c.mu.Unlock()
-	if term != nil {
-		<-term.stopped
+	switch {
+	case term == nil:
+	case term.block == nil:
+		_ = term.grant.Release(c.running) // after an error, the lease expires
+	default:
+		term.stop(ErrClosed)
+		if term.block.runsOn(goroutineID()) || term.block.await(context.Background()) != nil { // the block logs the delay
+			return
+		}
 	}
 	select {
-	case <-c.resigned:
+	case <-c.done:
 	case <-time.After(closeGrace): // the revocation continues in the background
 	}
 }

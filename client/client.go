@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,12 +42,13 @@ type Client struct {
 	listener atomic.Pointer[listener]
 	// pollers counts the callers in awaitPoll.
 	pollers atomic.Int64
+	lifts   lifts
 	// open ends with ErrClosed when Close calls markClosed.
 	open       context.Context //nolint:containedctx // the client's lifetime
 	markClosed context.CancelCauseFunc
 
 	mu sync.Mutex
-	// sessions are the sessions that have not ended or are being revoked. None is added after open has ended. Protected by mu.
+	// sessions are the sessions that may still send requests. None is added after open has ended. Protected by mu.
 	sessions map[*Session]struct{}
 	// closers counts the calls of Close in flight. Protected by mu.
 	closers int
@@ -65,31 +64,6 @@ func New(etcd *clientv3.Client) *Client {
 		etcd: etcd, conns: conns, transport: conns.streams, clock: conns.suspend.clock, attemptTime: attemptTime, auditInterval: auditInterval,
 		sessions: make(map[*Session]struct{}), open: open, markClosed: markClosed, ttl: DefaultTTL,
 	}
-}
-
-// Close closes all sessions of the client, as Session.Close does. Open and Lead then return ErrClosed.
-// Close also closes the connections of Dial and NewRouting, but not an etcd client that was passed in. If ctx ends
-// first, those of Dial stay open until the sessions have closed in the background.
-//
-// A leader resigns only after the function of Lead or the callback of Elect has been told to stop and has returned, or
-// after one TTL. If such a function or callback calls Close, the resignations happen in the background.
-func (c *Client) Close(ctx context.Context) error {
-	c.mu.Lock()
-	c.closers++
-	c.mu.Unlock()
-	defer c.finish(func() { c.closers-- })
-	c.markClosed(ErrClosed)
-	if l := c.listener.Load(); l != nil {
-		defer l.flush()
-	}
-	if c.routes != nil {
-		defer c.routes.members.close()
-	}
-	c.mu.Lock()
-	sessions := slices.Collect(maps.Keys(c.sessions))
-	c.mu.Unlock()
-	wait := !slices.ContainsFunc(sessions, (*Session).calledByWork)
-	return each(sessions, func(s *Session) error { return s.closeAfterWork(ctx, wait) })
 }
 
 // plainTime is how long a client does without the lock service before it tries again. Latchkey may have replaced etcd, or a
@@ -124,12 +98,7 @@ func (c *Client) adopt(s *Session) bool {
 	stop := context.AfterFunc(c.conns.alive, func() { s.life.end(ErrClosed) })
 	context.AfterFunc(s.life, func() {
 		stop()
-		s.mu.Lock()
-		revoking := s.closed
-		s.mu.Unlock()
-		if !revoking {
-			c.forget(s)
-		}
+		s.afterEnd()
 	})
 	return true
 }

@@ -7,6 +7,7 @@ import (
 	"runtime/pprof"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -106,4 +107,54 @@ func running(t *testing.T) bool {
 	var profile bytes.Buffer
 	check(t, pprof.Lookup("goroutine").WriteTo(&profile, 1))
 	return strings.Contains(profile.String(), `"`+t.Name()+`"`)
+}
+
+func TestCloseRevokesOnlyUnusedLeases(t *testing.T) {
+	for name, test := range map[string]struct {
+		use         func(*testing.T, *fake)
+		revocations int64
+	}{
+		"released": {func(t *testing.T, f *fake) { t.Helper(); check(t, f.hold(t, "a").Release(t.Context())) }, 1},
+		"held":     {func(t *testing.T, f *fake) { t.Helper(); f.hold(t, "a") }, 0},
+		"exposed":  {func(_ *testing.T, f *fake) { f.ID() }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, began := newFake(t), time.Now()
+				f.c.closeEtcd = true
+				test.use(t, f)
+				for range 2 {
+					check(t, f.c.Close(t.Context()))
+				}
+				wantError(t, context.Cause(f.Context()), ErrClosed)
+				if time.Since(began) > 0 {
+					t.Error("Close has waited")
+				}
+				time.Sleep(fakeTTL + time.Second)
+				if got := f.revocations.Load(); got != test.revocations {
+					t.Errorf("got %d revocations, want %d", got, test.revocations)
+				}
+				wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
+			})
+		})
+	}
+}
+
+func TestCloseRemovesTheWaitersOfAUsedSession(t *testing.T) {
+	t.Parallel()
+	node, ctx := startCluster(t, 1)[0], minuteContext(t)
+	c, rival := dialOwned(t, node), dialOwned(t, node)
+	_, err := rival.Acquire(ctx, "busy")
+	check(t, err)
+	s, result := open(t, c, longTTL, ""), make(chan error)
+	_, err = s.Acquire(ctx, "held")
+	check(t, err)
+	go func() { _, err := s.Acquire(ctx, "busy"); result <- err }()
+	awaitKeys(t, rival, "busy", 2)
+	check(t, c.Close(ctx))
+	wantError(t, <-result, ErrClosed)
+	awaitKeys(t, rival, "busy", 1)
+	awaitKeys(t, rival, "held", 1)
+	check(t, s.Close(ctx))
+	awaitKeys(t, rival, "held", 0)
 }

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/fence"
 )
 
 func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
@@ -29,7 +30,7 @@ func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
 		wantError(t, f.c.Close(ctx), context.Canceled)
 		time.Sleep(3*fakeTTL - time.Second)
 		check(t, g.Lost())
-		time.Sleep(2 * time.Second)
+		time.Sleep(fakeTTL + 2*time.Second)
 		wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
 	})
 }
@@ -108,7 +109,7 @@ func TestDialWithTLSAndCredentials(t *testing.T) {
 
 	for _, endpoint := range []string{addr, "https://" + addr} {
 		c := connect(endpoint, "secret")
-		must(c.TryAcquire(ctx, "a"))
+		check(t, c.TryDo(ctx, "a", func(context.Context, fence.Token) error { return nil }))
 		check(t, c.Close(ctx))
 	}
 	_, err := connect(addr, "wrong").Acquire(ctx, "a")

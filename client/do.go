@@ -11,9 +11,10 @@ import (
 )
 
 // Do acquires a lock as Acquire does, runs work once, and releases the lock, even after a panic. The context of work
-// ends with ctx or with the grant.
+// ends with ctx or with the grant, or when the client is closed. A closed client keeps the lock until work returns.
 //
 // Do returns the error of work. If the grant ended before work returned, the error also matches that of Grant.Lost.
+// Otherwise it matches ErrClosed if the client was closed meanwhile.
 func (c *Client) Do(ctx context.Context, name string, work func(context.Context, fence.Token) error, opts ...Option) error {
 	g, err := c.Acquire(ctx, name, opts...)
 	if err != nil {
@@ -32,12 +33,9 @@ func (c *Client) TryDo(ctx context.Context, name string, work func(context.Conte
 }
 
 func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) error) error {
-	defer func() { _ = g.Release(ctx) }() // after an error, the lease expires
-	holding, cancel := g.joined(ctx)
-	defer cancel()
-	err := work(holding, g.Token())
-	if lost := g.Lost(); lost != nil && !errors.Is(err, lost) {
-		return errors.Join(lost, err)
+	err, interrupted := g.run(ctx, func(b *block) error { return work(b.joinedContext, g.Token()) })
+	if interrupted != nil && !errors.Is(err, interrupted) {
+		return errors.Join(interrupted, err)
 	}
 	return err
 }
@@ -80,11 +78,6 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 		if s.discard(); !leaseEnded(err) {
 			return nil, err
 		}
-		if o.hold.least > 0 {
-			if err := s.abandonMinimum(ctx, name); err != nil {
-				return nil, unavailableIfTimeout(ctx, err)
-			}
-		}
 		if err := sleep(ctx, retryPause); err != nil {
 			return nil, unavailableIfTimeout(ctx, err)
 		}
@@ -94,9 +87,4 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 // leaseEnded reports whether a call that failed with err may succeed on a new session.
 func leaseEnded(err error) bool {
 	return errors.Is(err, ErrExpired) || errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound)
-}
-
-// discard closes a session that has no grant, in the background. After an error, the lease expires.
-func (s *Session) discard() {
-	go func() { _ = s.closeNow(context.Background()) }() // ends by cleanupDeadline
 }

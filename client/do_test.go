@@ -80,6 +80,8 @@ func TestDoManagesItsSessions(t *testing.T) {
 	check(t, c.Close(ctx))
 	check(t, c.Close(ctx))
 	wantError(t, g.Lost(), ErrClosed)
+	wantError(t, dialOwned(t, node).TryDo(ctx, "a", fail), ErrNotAcquired)
+	check(t, g.Release(ctx))
 	wantError(t, c.Etcd().Ctx().Err(), context.Canceled)
 	wantError(t, c.Do(ctx, "a", fail), ErrClosed)
 	wantError(t, dialOwned(t, node).TryDo(ctx, "a", fail), io.EOF)

@@ -21,7 +21,7 @@ const (
 	EventAcquired EventKind = "acquired"
 	// EventAcquireFailed has the Name, the Duration of the wait, and the call's Err.
 	EventAcquireFailed EventKind = "acquire_failed"
-	// EventReleased has the Name and the Duration of a hold that Release or Close has ended.
+	// EventReleased has the Name and the Duration of a hold that the program has ended.
 	EventReleased EventKind = "released"
 	// EventLost has the Name, the Duration of the hold, and the result of Grant.Lost as Err.
 	EventLost EventKind = "lost"
@@ -57,8 +57,8 @@ func (l *listener) acquired(s *Session, name string, began time.Duration, g *Gra
 	l.emit(Event{Kind: EventAcquired, Name: name, Duration: granted - began})
 	report := sync.OnceFunc(func() {
 		e := Event{Kind: EventLost, Name: name, Duration: s.c.clock() - granted, Err: g.Lost()}
-		// Closing etcd also causes ErrClosed, but releases nothing.
-		if errors.Is(e.Err, ErrReleased) || errors.Is(e.Err, ErrClosed) && s.c.conns.alive.Err() == nil {
+		// Closing etcd or the client also causes ErrClosed, but releases nothing.
+		if errors.Is(e.Err, ErrReleased) || errors.Is(e.Err, ErrClosed) && s.c.conns.alive.Err() == nil && !s.abandoned.Load() {
 			e.Kind, e.Err = EventReleased, nil
 		}
 		l.emit(e)

@@ -115,6 +115,9 @@ func (g *Grant) lostLocked() error {
 
 // end ends the grant and its watch. The first cause stays, which may be the session's.
 func (g *Grant) end(cause error) {
+	if errors.Is(cause, ErrTaken) {
+		_ = g.s.life.Err() // after a pause, the news of an expired key can overtake the session's timer
+	}
 	g.s.unscheduleWatch(g)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -129,6 +132,7 @@ func (g *Grant) end(cause error) {
 func (g *Grant) free(orphan bool) { g.freed.Do(func() { g.disown(orphan) }) }
 
 // Release cancels the grant's context and then releases the lock. It is idempotent. It first waits for ReleaseDelay.
+// Call it even if the grant is lost or the client is closed, because the server may still have the lock.
 //
 // An error means that the release is not confirmed yet, for example because ctx has ended. The session
 // then releases the lock in the background.
@@ -157,18 +161,32 @@ func (g *Grant) release(ctx context.Context, cause error) error {
 
 // watch runs until the grant ends.
 func (g *Grant) watch() {
-	if err := g.s.awaitDeleted(g.context().Context, g.key, g.place); err != nil {
-		g.lose(err)
+	switch err := g.s.awaitDeleted(g.context().Context, g.key, g.place); {
+	case errors.Is(err, ErrTaken):
+		g.taken()
+	case err != nil:
+		g.doubt(err)
 	}
 }
 
 // taken ends a grant whose key has been deleted.
-func (g *Grant) taken() { g.lose(ErrTaken) }
-
-// lose ends a grant, and has its key deleted in the background if that may still exist.
-func (g *Grant) lose(cause error) {
-	g.end(cause)
-	if g.free(!errors.Is(cause, ErrTaken)); g.s.single {
+func (g *Grant) taken() {
+	g.end(ErrTaken)
+	g.s.mu.Lock()
+	g.bounds.stopLimit()
+	g.s.mu.Unlock()
+	if g.free(false); g.s.single {
 		g.s.discard()
+	}
+}
+
+// doubt ends a grant whose key may still exist. The holder may still be working, so the key stays until the release.
+// If the lease serves nothing else and no block will release it, it is left to expire.
+func (g *Grant) doubt(cause error) {
+	g.end(cause)
+	g.s.mu.Lock()
+	defer g.s.mu.Unlock()
+	if g.s.single && g.s.block == nil {
+		g.s.life.end(cause)
 	}
 }

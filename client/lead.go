@@ -20,17 +20,16 @@ import (
 //   - work returns while it leads. Lead returns its result.
 //   - ctx ends. Lead cancels work and remains the leader until work returns. It returns the error of work,
 //     or else the cause of ctx.
-//   - The client is closed. Lead cancels work and remains the leader until work returns, for at most one TTL.
+//   - The client is closed. Lead cancels work and remains the leader until work returns. It returns ErrClosed.
 //   - A request fails permanently, for example without a permission.
 func (c *Client) Lead(ctx context.Context, election, value string, ttl time.Duration, work func(context.Context, fence.Token) error) error {
-	return c.lead(ctx, election, value, ttl, func(g *Grant) error {
-		leading, cancel := g.joined(ctx)
-		defer cancel()
-		return work(leading, g.Token())
+	return c.lead(ctx, election, value, ttl, func(g *Grant) (err, interrupted error) {
+		return g.run(ctx, func(b *block) error { return work(b.joinedContext, g.Token()) })
 	})
 }
 
-func (c *Client) lead(ctx context.Context, election, value string, ttl time.Duration, work func(*Grant) error) error {
+// lead calls serve for each term. serve resigns, and has the results of Grant.run.
+func (c *Client) lead(ctx context.Context, election, value string, ttl time.Duration, serve func(*Grant) (err, interrupted error)) error {
 	if election == "" {
 		return errEmptyName
 	}
@@ -42,49 +41,18 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 		if err != nil {
 			return cmp.Or(context.Cause(ctx), err)
 		}
-		if again, err := s.term(ctx, election, value, work); !again {
-			return err
+		s.single = true
+		g, interrupted := s.Campaign(ctx, election, value)
+		if interrupted != nil {
+			_ = s.Close(ctx) // after an error, the lease expires
+		} else if err, interrupted = serve(g); interrupted == nil {
+			return cmp.Or(err, context.Cause(ctx))
+		}
+		if !leaseEnded(interrupted) && !errors.Is(interrupted, ErrTaken) && !c.retryLogin(ctx, interrupted) {
+			return interrupted
 		}
 		if err := sleep(ctx, retryPause); err != nil {
 			return err
 		}
 	}
-}
-
-// term campaigns once, runs work and closes the session. It reports whether to campaign again.
-func (s *Session) term(ctx context.Context, election, value string, work func(*Grant) error) (again bool, _ error) {
-	defer func() { _ = s.Close(ctx) }() // after an error, the lease expires
-	g, err := s.Campaign(ctx, election, value)
-	if err == nil {
-		err = s.runWork(g, work)
-		if g.Lost() == nil {
-			return false, cmp.Or(err, context.Cause(ctx))
-		}
-		err = g.Lost()
-	}
-	return leaseEnded(err) || errors.Is(err, ErrTaken) || s.c.retryLogin(ctx, err), err
-}
-
-// joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx.
-func (g *Grant) joined(ctx context.Context) (context.Context, context.CancelFunc) {
-	// It derives from the grant, so that Err reports an expiry immediately after a pause of the process.
-	both, cancel := bounded(g.Context(), ctx)
-	return joinedContext{held{Context: both, life: g.s.life}, ctx}, cancel
-}
-
-type joinedContext struct {
-	held
-
-	caller context.Context //nolint:containedctx // it is part of a context
-}
-
-// Deadline returns the caller's deadline.
-func (j joinedContext) Deadline() (time.Time, bool) { return j.caller.Deadline() }
-
-// Value returns the caller's values. The embedded context comes first, because context.Cause uses Value.
-func (j joinedContext) Value(key any) any {
-	if v := j.held.Value(key); v != nil {
-		return v
-	}
-	return j.caller.Value(key)
 }

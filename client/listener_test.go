@@ -29,7 +29,7 @@ func TestListenerSeesEachEndOnce(t *testing.T) {
 		check(t, f.c.Close(t.Context()))
 		want := []string{
 			"acquired a 0s false", "lost a 10ms true", "acquired b 0s false", "acquire_failed b 0s true", "released b 1s false",
-			"acquired c 0s false", "released c 0s false",
+			"acquired c 0s false", "lost c 0s true",
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)

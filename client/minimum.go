@@ -8,13 +8,11 @@ import (
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // minimum is the server's part in a grant's HoldAtLeast. See docs/design/minimum-hold.md.
@@ -61,7 +59,7 @@ func (g *Grant) startMinimum(ctx context.Context) error {
 	switch {
 	case errors.Is(err, ErrNotAcquired), err == nil && p.token != g.token:
 		g.end(ErrTaken)
-		return ErrTaken
+		return g.Lost()
 	case err != nil:
 		return cmp.Or(sc.cause(), err)
 	}
@@ -80,42 +78,6 @@ func (s *Session) deliverLocked(grants []*Grant) {
 // undelivered reports whether it is certain that no caller relies on a token's minimum. The result is final once the
 // token's acquire has failed, or the session is closing.
 func (sl *slot) undelivered(token int64) bool { return token > sl.delivered.Load() }
-
-// unsettledLocked returns the slots that may have the hold key of an undelivered token.
-func (s *Session) unsettledLocked() (slots []*slot) {
-	for _, sl := range s.slots {
-		if sl.wantedMinimum.Load() && (sl.grant == nil || sl.undelivered(sl.grant.token)) {
-			slots = append(slots, sl)
-		}
-	}
-	return slots
-}
-
-// liftMinimums deletes the hold keys of undelivered tokens after the session's revocation, when no more can start.
-func (sl *slot) liftMinimums(ctx context.Context) error {
-	resp, err := sl.s.c.read(ctx, sl.key+"-hold-", clientv3.WithPrefix())
-	if err != nil {
-		return err
-	}
-	for _, kv := range resp.Kvs {
-		if queue.IsEntry(sl.name+"/", kv) && queue.EntryOf(kv).Guards && sl.undelivered(kv.CreateRevision) {
-			err = errors.Join(err, sl.s.c.removeBy(ctx, string(kv.Key), kv.CreateRevision, time.Time{}))
-		}
-	}
-	return err
-}
-
-// abandonMinimum makes sure that an expired session, which has delivered no grant, does not keep a lock busy. Otherwise
-// a retry on a new session could take this one's minimum for another holder.
-func (s *Session) abandonMinimum(ctx context.Context, name string) error {
-	ctx, cancel := s.c.within(ctx)
-	defer cancel()
-	err := s.revokeLease(ctx)
-	if err == nil {
-		err = (&slot{s: s, name: name, key: s.entryKey(name)}).liftMinimums(ctx)
-	}
-	return cmp.Or(context.Cause(ctx), err)
-}
 
 // removeUndelivered deletes the grant's entry and hold key after the acquire has failed.
 func (g *Grant) removeUndelivered(ctx context.Context) error {

@@ -167,7 +167,8 @@ func TestOnlyADeliveredMinimumStays(t *testing.T) {
 	s := open(t, c, longTTL, "")
 	g, err := s.TryAcquire(ctx, "s", Permits(1, 2), HoldAtLeast(time.Hour))
 	check(t, err)
-	g.lose(ErrExpired) // leaves the entry to the sweeper
+	g.end(ErrReleased)
+	g.free(true) // leaves the entry to the sweeper
 	awaitKeys(t, c, "s", 1)
 	close(resume)
 	check(t, <-duplicate)

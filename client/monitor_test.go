@@ -24,6 +24,18 @@ func TestHolderReadsAtOnceWhenItsStreamFails(t *testing.T) {
 	})
 }
 
+func TestDeletionAfterAPauseIsAnExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		g := f.hold(t, "a")
+		monitor := <-f.monitors
+		f.suspend()
+		monitor.deleted()
+		synctest.Wait()
+		wantError(t, g.Lost(), ErrExpired)
+	})
+}
+
 // silentWatcher replaces clientv3's, which keeps fake time from advancing.
 type silentWatcher struct{ clientv3.Watcher }
 
@@ -79,6 +91,9 @@ func TestHolderGivesUpAfterATTLOfRefusals(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		wantError(t, g.Lost(), ErrExpired)
 		check(t, f.Context().Err())
+		if f.sweeps("a") {
+			t.Error("the client deletes the key although the holder may still be working")
+		}
 	})
 }
 

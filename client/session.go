@@ -24,20 +24,26 @@ type Session struct {
 	single bool
 	// life ends before the lease can have ended.
 	life *lifetime
-	// acquiring bounds all acquires. It ends with life, or when Close begins to wait for a minimum.
+	// acquiring bounds all acquires. It ends with life, when the client is closed, or when Close begins to wait for a minimum.
 	acquiring held
 	// leader is the member that leads the lease's shard, if a routing client knows it.
 	leader atomic.Uint64
-	// work is nil unless Lead or Elect has won an election with the session.
-	work atomic.Pointer[leaderWork]
+	// exposed is set once the program has read the lease's ID, with which it can hold locks that the client does not see.
+	exposed atomic.Bool
+	// abandoned is set if closing the client leaves the lease to expire.
+	abandoned atomic.Bool
 	// running counts the session's goroutines, which end with life.
 	running sync.WaitGroup
 
 	mu sync.Mutex
 	// closed says that no goroutine is started any more. Protected by mu.
 	closed bool
-	// closing is set when Close begins. The session then makes no grant. Protected by mu.
+	// closing is set when a close begins or life has ended. The session then makes no grant. Protected by mu.
 	closing bool
+	// block is the work under the grant of a single session, or nil. Protected by mu.
+	block *block
+	// lift is nil unless the session has ended with hold keys in doubt. Protected by mu.
+	lift *lift
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
 	// delivered is the highest slot.delivered, with which new slots start. Protected by mu.
@@ -50,8 +56,12 @@ type Session struct {
 // retryPause is the delay between a failed attempt and the next.
 const retryPause = 50 * time.Millisecond
 
-// ID returns the ID of the session's lease.
-func (s *Session) ID() clientv3.LeaseID { return s.id }
+// ID returns the ID of the session's lease. The program can then attach other keys and locks to the lease, so
+// Client.Close leaves it to expire. Session.Close revokes it.
+func (s *Session) ID() clientv3.LeaseID {
+	s.exposed.Store(true)
+	return s.id
+}
 
 // TTL returns the time to live that the server granted.
 func (s *Session) TTL() time.Duration { return s.ttl }
@@ -63,61 +73,8 @@ func (s *Session) Left() time.Duration { return s.life.left() }
 // expire. context.Cause returns the reason.
 func (s *Session) Context() context.Context { return s.life }
 
-// closeGrace is how long Close waits if its context has already ended.
-const closeGrace = 2 * time.Second
-
-// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. If a grant has a
-// ReleaseDelay, Close ends everything else and waits for that. It continues in the background if ctx ends meanwhile.
-//
-// An error means that the revocation is not confirmed yet. It continues in the background, and the lease
-// expires after its TTL at the latest. If ctx has already ended, Close still waits for up to two seconds,
-// because a program often exits right after a deferred Close. That wait ends when the lease may have expired.
-func (s *Session) Close(ctx context.Context) error {
-	return afterMinimum(ctx, s.closeNow, s.beginClose(ctx)...)
-}
-
-func (s *Session) closeNow(ctx context.Context) error {
-	s.mu.Lock()
-	s.closed = true
-	unsettled := s.unsettledLocked()
-	s.mu.Unlock()
-	s.life.end(ErrClosed)
-	s.running.Wait()
-	revoked := make(chan error, 1)
-	go func() { revoked <- s.revoke(context.WithoutCancel(ctx), unsettled) }() // ends by cleanupDeadline
-	return s.awaitClose(ctx, revoked)
-}
-
-// awaitClose waits for a result until ctx ends, or for closeGrace if it has already ended.
-func (s *Session) awaitClose(ctx context.Context, result <-chan error) error {
-	if ctx.Err() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(context.WithoutCancel(ctx), min(closeGrace, s.Left()), context.Cause(ctx))
-		defer cancel()
-	}
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (s *Session) revoke(ctx context.Context, unsettled []*slot) error {
-	defer s.c.forget(s)
-	ctx, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
-	defer cancel()
-	if err := s.revokeLease(ctx); err != nil {
-		return err
-	}
-	lifting, stop := context.WithTimeout(ctx, closeGrace)
-	defer stop()
-	_ = each(unsettled, func(sl *slot) error { return sl.liftMinimums(lifting) }) // after an error, the minimum runs
-	return nil
-}
-
-// revokeLease returns nil when the lease no longer exists.
-func (s *Session) revokeLease(ctx context.Context) error {
+// revoke returns nil when the lease no longer exists.
+func (s *Session) revoke(ctx context.Context) error {
 	leases := (&request{c: s.c}).leases()
 	_, err := hedge.Do(ctx, &s.c.conns.pacer, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 		resp, err := leases.Revoke(ctx, s.id)

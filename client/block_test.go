@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,7 +41,7 @@ func (f *fake) wantResignationAfter(t *testing.T, d time.Duration) {
 
 func TestCandidateResignsAfterItsCallback(t *testing.T) {
 	for name, end := range termEndings {
-		for _, stopping := range []time.Duration{fakeTTL - time.Second, fakeTTL + time.Second} {
+		for _, stopping := range []time.Duration{fakeTTL - time.Second, 3 * fakeTTL} {
 			t.Run(name+"/"+stopping.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					f := newElectionFake(t)
@@ -53,14 +55,14 @@ func TestCandidateResignsAfterItsCallback(t *testing.T) {
 					leaseEnd := term.life.deadline()
 					go func() {
 						end(f.c, cand)
-						if name != "step down" && f.revocations.Load() == 0 {
-							t.Error("Close returned before the resignation")
+						if name != "step down" && (f.revocations.Load() > 0) != (stopping < fakeTTL) {
+							t.Error("Close did not wait for the resignation for one TTL")
 						}
 					}()
 					if synctest.Wait(); cand.IsLeader() {
 						t.Error("the candidate still has a token")
 					}
-					f.wantResignationAfter(t, min(stopping, fakeTTL))
+					f.wantResignationAfter(t, stopping)
 					if term.life.deadline() < leaseEnd+fakeTTL/2 {
 						t.Error("the lease was not renewed while the work stopped")
 					}
@@ -132,4 +134,104 @@ func TestClosingTheClientLetsLeadStop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// blockForms run work under a lock, and return the result of the call.
+var blockForms = map[string]func(*fake, func(context.Context, fence.Token) error) error{
+	"Do": func(f *fake, work func(context.Context, fence.Token) error) error {
+		return f.c.Do(context.Background(), "a", work)
+	},
+	"Lead": func(f *fake, work func(context.Context, fence.Token) error) error {
+		return f.c.Lead(context.Background(), "e", "", fakeTTL, work)
+	},
+}
+
+// The work waits for the goroutine that closes the client, which the client cannot see.
+func TestCloseGivesUpButKeepsTheLock(t *testing.T) {
+	for name, form := range blockForms {
+		for _, deadline := range []time.Duration{0, time.Second, 2 * fakeTTL} {
+			t.Run(name+"/"+deadline.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					f, result, closed := newElectionFake(t), make(chan error), make(chan struct{})
+					go func() {
+						result <- form(f, func(ctx context.Context, _ fence.Token) error {
+							<-closed
+							wantError(t, context.Cause(ctx), ErrClosed)
+							time.Sleep(3 * fakeTTL)
+							return nil
+						})
+					}()
+					synctest.Wait()
+					ctx, cancel := context.WithTimeout(t.Context(), deadline)
+					defer cancel()
+					if deadline == 0 {
+						ctx = t.Context()
+					}
+					began := time.Now()
+					wantError(t, f.c.Close(ctx), context.DeadlineExceeded)
+					if took := time.Since(began); took != cmp.Or(deadline, fakeTTL) {
+						t.Errorf("Close took %v", took)
+					}
+					close(closed)
+					f.wantResignationAfter(t, 3*fakeTTL)
+					wantError(t, <-result, ErrClosed)
+				})
+			})
+		}
+	}
+}
+
+func TestBlocksThatBothCloseDoNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, began := newElectionFake(t), time.Now()
+		var blocks sync.WaitGroup
+		for _, form := range blockForms {
+			blocks.Go(func() {
+				wantError(t, form(f, func(context.Context, fence.Token) error {
+					time.Sleep(time.Second)
+					check(t, f.c.Close(t.Context()))
+					return nil
+				}), ErrClosed)
+			})
+		}
+		if blocks.Wait(); time.Since(began) != time.Second {
+			t.Errorf("the blocks took %v", time.Since(began))
+		}
+	})
+}
+
+func TestExpiryAfterACloseIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newElectionFake(t)
+		wantError(t, f.c.Do(t.Context(), "a", func(ctx context.Context, _ fence.Token) error {
+			check(t, f.c.Close(ctx))
+			f.suspend()
+			return nil
+		}), ErrExpired)
+	})
+}
+
+func TestClosedClientKeepsTheMinimumOfABlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newElectionFake(t)
+		go func() {
+			_ = f.c.Do(t.Context(), "a", func(context.Context, fence.Token) error { return f.c.Close(t.Context()) }, HoldAtLeast(2*fakeTTL))
+		}()
+		f.wantResignationAfter(t, 2*fakeTTL)
+	})
+}
+
+func TestClosingTheClientDoesNotResignWithoutACallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newElectionFake(t)
+		cand := f.c.Elect("e", "", fakeTTL, nil)
+		synctest.Wait()
+		check(t, f.c.Close(t.Context()))
+		<-cand.Done()
+		if cand.IsLeader() {
+			t.Error("the candidate still has a token")
+		}
+		time.AfterFunc(time.Second, cand.Close)
+		f.wantResignationAfter(t, time.Second)
+	})
 }

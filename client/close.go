@@ -1,0 +1,186 @@
+package client
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Close fails all acquires, and cancels the context of every holder and leader with ErrClosed. It releases no lock
+// that the program may still use:
+//
+//   - The lock of Do, TryDo, Lead or a callback of Elect is renewed until that function returns, and is then released.
+//     Close waits for that until the deadline of ctx, or else for one TTL. It then returns an error, and the renewals continue.
+//     If such a function calls Close, it waits for none of them.
+//   - Any other grant is reported as lost, and its lease is left to expire. Grant.Release, Session.Close and
+//     Candidate.Close still release it earlier.
+//
+// Close closes the other sessions as Session.Close does. It also closes the connections of NewRouting, but not an etcd
+// client that was passed in. The connections of Dial close after the last lease has ended.
+func (c *Client) Close(ctx context.Context) error {
+	c.mu.Lock()
+	c.closers++
+	c.markClosed(ErrClosed)
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	c.mu.Unlock()
+	defer c.finish(func() { c.closers-- })
+	if l := c.listener.Load(); l != nil {
+		defer l.flush()
+	}
+	if c.routes != nil {
+		defer c.routes.members.close()
+	}
+	caller, inside := goroutineID(), false
+	blocks := make(map[*Session]*block)
+	for _, s := range sessions {
+		if b := s.stopHolders(); b != nil {
+			blocks[s], inside = b, inside || b.runsOn(caller)
+		}
+	}
+	return each(sessions, func(s *Session) error {
+		if b := blocks[s]; b != nil {
+			if inside {
+				return nil
+			}
+			if err := b.await(ctx); err != nil {
+				return err
+			}
+		} else if s.abandoned.Load() {
+			return s.abandon(ctx)
+		}
+		return s.Close(ctx)
+	})
+}
+
+// stopHolders ends the acquires of a closed client's session, and stops and returns its block. Without a block, it marks
+// the session as abandoned if the program may still use its lease.
+func (s *Session) stopHolders() *block {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closing = true
+	s.acquiring.cancel(ErrClosed)
+	if s.block != nil {
+		s.block.stop(ErrClosed)
+		return s.block
+	}
+	used := s.exposed.Load()
+	for _, sl := range s.slots {
+		used = used || sl.grant != nil
+	}
+	if used && !s.closed {
+		s.abandoned.Store(true)
+	}
+	return nil
+}
+
+// abandon reports the grants as lost, removes the waiters' entries, and stops the renewals. It first keeps the minimums
+// that the server does not.
+func (s *Session) abandon(ctx context.Context) error {
+	var kept, others []*Grant
+	var waiters []*slot
+	s.mu.Lock()
+	for _, sl := range s.slots {
+		switch g := sl.grant; {
+		case g == nil:
+			waiters = append(waiters, sl)
+		case g.ReleaseDelay() > 0:
+			kept = append(kept, g)
+		default:
+			others = append(others, g)
+		}
+	}
+	s.mu.Unlock()
+	for _, g := range others {
+		g.end(ErrClosed)
+	}
+	evicting, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeGrace)
+	defer cancel()
+	_ = each(waiters, func(sl *slot) error { return sl.evict(evicting, nil) }) // after an error, the entry expires
+	return afterMinimum(ctx, func(context.Context) error { s.life.end(ErrClosed); return nil }, kept...)
+}
+
+// closeGrace is how long Close waits if its context has already ended.
+const closeGrace = 2 * time.Second
+
+// Close cancels the contexts of all grants and then revokes the lease, which releases the locks. If a grant has a
+// ReleaseDelay, Close ends everything else and waits for that. It continues in the background if ctx ends meanwhile.
+//
+// An error means that the revocation is not confirmed yet. It continues in the background, and the lease
+// expires after its TTL at the latest. If ctx has already ended, Close still waits for up to two seconds,
+// because a program often exits right after a deferred Close. That wait ends when the lease may have expired.
+func (s *Session) Close(ctx context.Context) error {
+	return afterMinimum(ctx, s.closeNow, s.beginClose(ctx)...)
+}
+
+func (s *Session) closeNow(ctx context.Context) error {
+	revoked := s.startRevoking(context.WithoutCancel(ctx))
+	ctx, cancel := s.withGrace(ctx)
+	defer cancel()
+	select {
+	case err := <-revoked:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// discard closes a session that has no grant, in the background. After an error, the lease expires.
+func (s *Session) discard() { s.startRevoking(context.Background()) }
+
+// startRevoking ends the session, and returns a channel for the result of its revocation.
+func (s *Session) startRevoking(ctx context.Context) <-chan error {
+	s.mu.Lock()
+	s.closed = true
+	lift := s.liftLocked()
+	for _, sl := range s.slots {
+		if sl.grant != nil {
+			sl.grant.bounds.stopLimit()
+		}
+	}
+	s.mu.Unlock()
+	s.life.end(ErrClosed)
+	revoked := make(chan error, 1)
+	go func() {
+		s.running.Wait()
+		limited, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
+		defer cancel()
+		if lift == nil {
+			err := s.revoke(limited)
+			s.c.forget(s)
+			revoked <- err
+			return
+		}
+		err := lift.attempt(limited)
+		if err != nil {
+			lift.persisting.Do(func() { go lift.persist(ctx, err) })
+		}
+		revoked <- err
+	}()
+	return revoked
+}
+
+// withGrace returns ctx, or a context that lasts for closeGrace if ctx has already ended.
+func (s *Session) withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() == nil {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), min(closeGrace, s.Left()), context.Cause(ctx))
+}
+
+// afterEnd forgets a session whose life has ended, unless its lease or its hold keys still need the client.
+func (s *Session) afterEnd() {
+	s.mu.Lock()
+	closed, lift := s.closed, s.liftLocked()
+	s.mu.Unlock()
+	expiry := s.Left() + s.ttl - safe(s.ttl)
+	switch {
+	case closed: // its revocation does that
+	case lift != nil:
+		time.AfterFunc(expiry, s.discard)
+	case s.abandoned.Load():
+		time.AfterFunc(expiry, func() { s.c.forget(s) })
+	default:
+		s.c.forget(s)
+	}
+}
