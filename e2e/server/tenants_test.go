@@ -95,9 +95,9 @@ func TestLockCommandNamesTheRateQuota(t *testing.T) {
 	t.Parallel()
 	a := shardAdmin{harness.Serve(t), t}
 	exceedWriteRate(t, a)
-	const reason = "refused an attempt: .*quota exceeded"
-	a.run(75, reason, "lock", "r/lock", "--wait=3s")
-	a.run(1, reason, "lock", "r/lock", "--wait=0", "--command-timeout=3s")
+	for _, wait := range []string{"--wait=0", "--wait=2s"} {
+		a.run(1, "did not accept the request in time\n.*refused an attempt: .*quota exceeded", "lock", "r/lock", wait, "--command-timeout=3s")
+	}
 }
 
 // exceedWriteRate limits "r/" to one write per second, and uses up more than a minute of that.

@@ -19,7 +19,7 @@ import (
 const (
 	exitFailed = 1
 	exitUsage  = 2
-	// exitNotAcquired is EX_TEMPFAIL: the lock was not acquired in time, or waiting would deadlock.
+	// exitNotAcquired is EX_TEMPFAIL: the cluster has confirmed that the lock is busy, or that waiting would deadlock.
 	exitNotAcquired = 75
 )
 

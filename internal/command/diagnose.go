@@ -21,7 +21,7 @@ const diagnosisTime = time.Second
 // connectionKey is the context key of the running command's connection.
 type connectionKey struct{}
 
-// diagnose explains a command's timeout with the latest refusal, and errNoAnswer also with a line on each endpoint. It needs no login, so it
+// diagnose explains a command's timeout with the latest refusal and a line on each endpoint. It needs no login, so it
 // works without a quorum. For a listError, it returns the items, and for a lack of space the possible causes.
 func diagnose(ctx context.Context, failure error) []string {
 	if list, ok := errors.AsType[*listError](failure); ok {
@@ -40,16 +40,12 @@ func diagnose(ctx context.Context, failure error) []string {
 	if c.user == "" && strings.Contains(failure.Error(), rpctypes.ErrUserEmpty.Error()) {
 		return []string{"the cluster requires a login; pass --user or set ETCDCTL_USER"}
 	}
-	silent := errors.Is(failure, errNoAnswer)
-	if !silent && !errors.Is(failure, errNotInTime) {
+	if !errors.Is(failure, errNoAnswer) {
 		return nil
 	}
 	var refused []string
 	if reason := c.refusals.latest.Load(); reason != nil {
 		refused = []string{"a node refused an attempt: " + *reason}
-	}
-	if !silent {
-		return refused
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(diagnosisTime, c.commandTimeout))
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -27,7 +29,7 @@ has exited. The fencing token is in ` + tokenVariable + `. If the lease cannot
 be renewed, the group receives SIGTERM, and then SIGKILL before the lease expires.
 Without -- and COMMAND, print the token and hold the lock until interrupted.
 
-The exit status is 75 if the lock was not acquired in time or waiting would
+The exit status is 75 if the lock is still busy after --wait or waiting would
 deadlock, 2 for invalid arguments, and 1 for a lost lock or any other failure.`
 
 // lockFlags are those of the command lock.
@@ -62,7 +64,7 @@ func lockCommand(s Streams) *cobra.Command {
 	f.register(cmd, s.Environ)
 	set := cmd.Flags()
 	set.DurationVar(&f.ttl, "ttl", 10*time.Second, "time to live of the lease, rounded up to whole seconds")
-	set.DurationVar(&f.wait, "wait", -time.Second, "maximum wait for the lock; 0 tries once, negative waits forever")
+	set.DurationVar(&f.wait, "wait", -time.Second, "maximum wait for a busy lock; 0 tries once, negative waits forever")
 	set.BoolVar(&f.shared, "shared", false, "acquire the lock in shared mode")
 	set.IntVar(&f.permits, "permits", 0, "number of semaphore permits to acquire; requires --of")
 	set.IntVar(&f.of, "of", 0, "capacity of the semaphore")
@@ -117,9 +119,10 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 		return 0, err
 	}
 	defer func() { _ = etcd.Close() }()
-	session, err := f.openSession(ctx, client.New(etcd))
+	c := client.New(etcd)
+	session, err := f.openSession(ctx, c)
 	if err != nil {
-		return 0, err
+		return f.acquireFailure(ctx, c, err)
 	}
 	var grant *client.Grant
 	defer func() {
@@ -135,9 +138,9 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 			return etcd.Revoke(ctx, session.ID())
 		})
 	}()
-	grant, err = f.acquire(ctx, session)
+	grant, err = f.acquire(ctx, c, session)
 	if err != nil {
-		return f.acquireFailure(ctx, etcd, err)
+		return f.acquireFailure(ctx, c, err)
 	}
 	if code, err = f.use(ctx, session, grant, s); err != nil {
 		if f.holdAtLeast > 0 && errors.As(err, new(notStartedError)) {
@@ -216,7 +219,7 @@ func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.
 	return session, err
 }
 
-func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*client.Grant, error) {
+func (f *lockFlags) acquire(ctx context.Context, c *client.Client, session *client.Session) (*client.Grant, error) {
 	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata), client.HoldAtLeast(f.holdAtLeast)}
 	if f.shared {
 		opts = append(opts, client.Shared())
@@ -229,10 +232,16 @@ func (f *lockFlags) acquire(ctx context.Context, session *client.Session) (*clie
 		defer cancel()
 		return session.TryAcquire(ctx, f.name, opts...)
 	}
+	var limiting sync.WaitGroup
+	defer limiting.Wait()
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
 	if f.wait > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, f.wait, errNotInTime)
-		defer cancel()
+		limiting.Go(func() {
+			if timing.Sleep(ctx, f.wait) {
+				giveUp(f.confirmBusy(ctx, c, session))
+			}
+		})
 	}
 	return session.Acquire(ctx, f.name, opts...)
 }

@@ -1,0 +1,65 @@
+//go:build integration
+
+package clients
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+// command returns latchkey lock for the test's lock and store.
+func (l *locks) command(flags ...string) *exec.Cmd {
+	l.Helper()
+	args := append(append([]string{"lock", l.name}, flags...), "--", "true")
+	return latchkey(l.T, &harness.Process{Addr: l.etcd.Endpoints()[0]}, args...)
+}
+
+func TestLockCommandNamesTheHolder(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(l *locks) {
+		g := l.acquire(l.open(), client.As("id"), client.Metadata("host=a\n\x1b[2J"))
+		want := fmt.Sprintf(`held by "host=a\n\x1b[2J" (client "id", token %v)`+"\n", g.Token())
+		for _, wait := range []string{"0", "1ns", "1s"} {
+			if code, _, said := outcome(l.T, l.command("--wait", wait)); code != 75 || !strings.HasSuffix(said, want) {
+				l.Errorf("--wait %s: got %d, %q; want 75, %q", wait, code, said, want)
+			}
+		}
+	})
+}
+
+func TestLockCommandAbbreviatesTheHolders(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(l *locks) {
+		for i := range 5 {
+			l.acquire(l.open(), client.Shared(), client.As(fmt.Sprint(i, strings.Repeat("c", 255))), client.Metadata(strings.Repeat("m", 4096)))
+		}
+		if code, _, said := outcome(l.T, l.command("--wait", "0")); code != 75 || !strings.HasSuffix(said, " and 2 more\n") || len(said) > 600 {
+			l.Errorf("got %d, %q", code, said)
+		}
+	})
+}
+
+func TestLockCommandGetsAFreeLockAfterTheShortestWait(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(l *locks) {
+		if code, _, said := outcome(l.T, l.command("--wait", "1ns")); code != 0 {
+			l.Errorf("got %d, %q", code, said)
+		}
+	})
+}
+
+// The holder may have released the lock during the outage.
+func TestLockCommandReportsAnOutageDuringItsWait(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t)
+	holding(t, s.Process, "lock", "L")
+	waiter := inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "5s", "--ttl", "1m", "--command-timeout", "2s", "--", "true"))
+	eventually(t, "the waiter's entry", func() bool { return s.Count("L/") == 2 })
+	s.Kill()
+	waiter.wantExit(t, 1, "refuses connections")
+}
