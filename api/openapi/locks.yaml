@@ -344,7 +344,7 @@ components:
       properties:
         lock_key: {type: string, maxLength: 1024}
         keys: {type: array, maxItems: 64, items: {type: string}, description: Several locks instead of lock_key.}
-        client_id: {type: string, maxLength: 256, description: 'One thread of work, which releases nothing while it waits.'}
+        client_id: {type: string, maxLength: 256, description: 'A random ID for one thread of work, which releases nothing while it waits. Requests with the same ID share the lock.'}
         request_id: {type: string, maxLength: 256, description: 'Makes the request idempotent within its client_id or session.'}
         lease_time_ms: {type: integer, format: int64, minimum: 1}
         session_id: {type: string, description: A session instead of lease_time_ms.}

@@ -6,11 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
@@ -40,6 +44,56 @@ func TestLockDocs(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A documented acquire is copied into servers that handle many requests at once. These must not share the lock.
+func TestDocumentedAcquiresExcludeEachOther(t *testing.T) {
+	t.Parallel()
+	p := harness.NewProcess(t)
+	pages := slices.Concat(must(filepath.Glob("../../*.md")), must(filepath.Glob("../../docs/*.md")), must(filepath.Glob("../../docs/*/*.md")))
+	shellBlock := regexp.MustCompile("(?ms)^ *```sh[^\n]*\n(.*?)^ *```")
+	granted := 0
+	for _, page := range pages {
+		for i, block := range shellBlock.FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
+			if !strings.Contains(block[1], "/locks/acquire") {
+				continue
+			}
+			holders := holdersOfCopies(t, p, block[1], fmt.Sprint(page, i))
+			if holders > 1 {
+				t.Errorf("%s: %d copies of this request hold the lock:\n%s", page, holders, block[1])
+			}
+			granted += holders
+		}
+	}
+	if granted == 0 {
+		t.Error("no documented request was granted")
+	}
+}
+
+// holdersOfCopies sends a shell block's acquire concurrently, with prefix before its lock names, and counts the grants.
+func holdersOfCopies(t *testing.T, p *harness.Process, block, prefix string) int {
+	t.Helper()
+	// This curl sends nothing. It prints the body of an acquire, which is its last argument.
+	const curl = `curl() { [[ $* != */locks/acquire* ]] || echo "${@: -1}"; }` + "\n"
+	rename := strings.NewReplacer(`"lock_key":"`, `"lock_key":"`+prefix, `"keys":["`, `"keys":["`+prefix)
+	var holders atomic.Int64
+	var copies sync.WaitGroup
+	for range 20 {
+		body := rename.Replace(string(must(exec.Command("bash", "-euc", curl+block).Output())))
+		copies.Go(func() {
+			resp, err := http.Post("http://"+p.Addr+"/api/v1/locks/acquire", "application/json", strings.NewReader(body))
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer resp.Body.Close()
+			if resp.StatusCode == http.StatusOK {
+				holders.Add(1)
+			}
+		})
+	}
+	copies.Wait()
+	return int(holders.Load())
 }
 
 // examples are requests in a text with their answers.
