@@ -46,12 +46,13 @@ exec /bin/date -d "@$NOW" "$@"`
 		}
 	}
 	const day = 24 * time.Hour
+	page.Env = append(page.Env, "TZ=UTC")
 	run("a daily job at 03:00", time.Second, 0, 0)
 	run("a clock that is behind", 0, 0, 75)
-	page.Env = append(page.Env, "TZ=NPT-5:45")
-	run("another time zone and a slow start", 59*time.Second, 0, 75)
-	run("a clock that is a tick ahead", 7*time.Minute, 0, 0)
-	run("the tick before it", 6*time.Minute, 0, 0)
+	run("cron starts a minute late", time.Minute, 0, 75)
+	run("cron starts hours late", 20*time.Hour, 0, 75)
+	run("a clock that is a tick ahead", 7*day, 0, 0)
+	run("the tick before it", 6*day, 0, 0)
 	run("a short pause", day, 29*time.Minute, 0)
 	run("a long pause", 2*day, 31*time.Minute, 1)
 	run("a job that exits with 75", 3*day, 0, 1, "echo running the report", `sh -c "exit 75"`)

@@ -1,5 +1,5 @@
-// Command job runs a scheduled job once, although three workers try. It uses Latchkey's Go client, and follows the cron
-// recipe in docs/develop/jobs.md. The job is due every minute, so a second run of this program in the same minute only skips.
+// Command job runs a scheduled job once, although three workers try. It uses Latchkey's Go client, and follows the
+// pattern in docs/develop/jobs.md. The job is due every minute, so a second run of this program in the same minute only skips.
 //
 // Start `latchkey dev`, and run:
 //
