@@ -49,6 +49,8 @@ type Lock struct {
 	mod            int64
 	owned, leading bool
 	timeout        time.Duration
+	// failing is set from a failed call until the next successful write.
+	failing bool
 	// rival is the last record that was seen, if it is another leader's.
 	rival *stored
 
@@ -108,7 +110,11 @@ func (l *Lock) callTimeout() time.Duration {
 func (l *Lock) commit(ctx context.Context, build func(clientv3.Txn) clientv3.Txn) (*clientv3.TxnResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.callTimeout())
 	defer cancel()
-	return l.client.IdempotentTxn(ctx, build)
+	resp, err := l.client.IdempotentTxn(ctx, build)
+	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+		l.failing = true
+	}
+	return resp, err
 }
 
 // see records the state of the key.
@@ -172,6 +178,9 @@ func (l *Lock) write(ctx context.Context, record resourcelock.LeaderElectionReco
 		return fmt.Errorf("%w: identity must not be empty", client.ErrOption)
 	case releases && !l.owned:
 		return nil // client-go may believe that it still leads, and would release its successor
+	case releases && l.failing:
+		l.endTerm()
+		return nil // client-go may have given up renewing, and then has not told the leader's work to stop yet
 	case releases:
 		l.endTerm()
 	case l.leading && !l.owned:
@@ -198,10 +207,12 @@ func (l *Lock) write(ctx context.Context, record resourcelock.LeaderElectionReco
 	if !resp.Succeeded {
 		kvs := resp.Responses[0].GetResponseRange().GetKvs()
 		if len(kvs) == 0 || !bytes.Equal(kvs[0].Value, value) {
+			l.failing = true
 			return errChanged
 		}
 		written = kvs[0].ModRevision // by another attempt
 	}
+	l.failing = false
 	if l.see(written, s); l.owned {
 		l.extendTerm(sent.Add(lease - lease/20))
 	}

@@ -132,6 +132,37 @@ func TestWrites(t *testing.T) {
 	}
 }
 
+// With ReleaseOnCancel, client-go also releases after it has given up renewing, and stops the leader's work only afterwards.
+func TestFailedRenewalPreventsTheRelease(t *testing.T) {
+	t.Parallel()
+	c, ctx := dial(t, startNodes(t, 1)[0].Client), t.Context()
+	expired, stop := context.WithTimeout(ctx, 0)
+	defer stop()
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	for name, tc := range map[string]struct {
+		renewals []context.Context
+		holder   string
+	}{
+		"failed":                  {[]context.Context{ctx, expired}, "a"},
+		"recovered":               {[]context.Context{expired, ctx}, ""},
+		"canceled by the program": {[]context.Context{ctx, canceled}, ""},
+	} {
+		l := New(c, name, "a")
+		testbed.Check(t, l.Create(ctx, record("a")))
+		l.RecordEvent("became leader")
+		for _, renewal := range tc.renewals {
+			if _, _, err := l.Get(renewal); err == nil {
+				testbed.Check(t, l.Update(renewal, record("a")))
+			}
+		}
+		testbed.Check(t, l.Update(ctx, record("")))
+		if r, _, err := l.Get(ctx); err != nil || r.HolderIdentity != tc.holder || l.Token() != 0 {
+			t.Errorf("%s: got %+v, %v and token %v, want the holder %q", name, r, err, l.Token(), tc.holder)
+		}
+	}
+}
+
 // client-go 0.27 accepts an empty identity, whose record looks like a release. Every such candidate would lead.
 func TestEmptyIdentityIsRejected(t *testing.T) {
 	l := New(new(client.Client), "controller", "")
