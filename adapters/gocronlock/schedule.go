@@ -37,16 +37,45 @@ func parseCrontab(crontab string, location *time.Location) (*cron.SpecSchedule, 
 
 // tickAt returns the tick of a run that starts now: the latest within maxDelay, unless the next is imminent. It returns
 // the zero time if there is none.
-func tickAt(schedule cron.Schedule, now time.Time, maxDelay time.Duration) time.Time {
+func tickAt(schedule *cron.SpecSchedule, now time.Time, maxDelay time.Duration) time.Time {
+	moved := movedTick(schedule, now.Add(maxEarly))
+	tickAfter := func(t time.Time) time.Time {
+		next := schedule.Next(t)
+		if moved.After(t) && moved.Before(next) {
+			return moved
+		}
+		return next
+	}
 	var latest time.Time
-	next := schedule.Next(now.Add(-maxDelay))
+	next := tickAfter(now.Add(-maxDelay))
 	for !next.IsZero() && !next.After(now) {
-		latest, next = next, schedule.Next(next)
+		latest, next = next, tickAfter(next)
 	}
 	if early := next.Sub(now); !next.IsZero() && early <= maxEarly && early < now.Sub(latest) {
 		return next
 	}
 	return latest
+}
+
+// movedTick returns the run that gocron.DaylightSavingsTimeRunAfterTransition adds at the latest clock change before now, or
+// the zero time. If the change skips a day's first tick, gocron runs that when it would have been due without the change.
+func movedTick(schedule *cron.SpecSchedule, now time.Time) time.Time {
+	change, _ := now.In(schedule.Location).ZoneBounds()
+	_, oldOffset := change.Add(-time.Second).Zone()
+	_, newOffset := change.Zone()
+	gap := time.Duration(newOffset-oldOffset) * time.Second
+
+	unchanged := *schedule
+	unchanged.Location = time.FixedZone("", oldOffset)
+	year, month, day := change.In(unchanged.Location).Date()
+	first := unchanged.Next(time.Date(year, month, day, 0, 0, 0, 0, unchanged.Location).Add(-time.Second))
+	skipped := !first.Before(change) && first.Before(change.Add(gap))
+	// gocron looks only at the time of day of the next regular tick, so it adds no run to a day that has a later tick.
+	next := schedule.Next(first).In(schedule.Location)
+	if !skipped || next.Format(time.TimeOnly) != first.Format(time.TimeOnly) {
+		return time.Time{}
+	}
+	return first
 }
 
 // tickLock returns the name of a tick's lock, which is the same in every time zone.

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/test/testbed"
 )
 
@@ -81,6 +82,19 @@ func (h *host) want(got, want error, logged string) {
 	}
 }
 
+// awaitLog waits for a message with the text.
+func (h *host) awaitLog(text string) {
+	h.t.Helper()
+	ctx, cancel := context.WithTimeout(h.t.Context(), harness.LongWait)
+	defer cancel()
+	testbed.Check(h.t, harness.UntilDone(ctx, func() error {
+		if h.logs.FilterMessageSnippet(text).Len() == 0 {
+			return fmt.Errorf("the log lacks %q", text)
+		}
+		return nil
+	}))
+}
+
 func timeIn(t *testing.T, zone, text string) time.Time {
 	t.Helper()
 	location, err := time.LoadLocation(zone)
@@ -116,6 +130,17 @@ func TestCrontabsRunOncePerTick(t *testing.T) {
 			run(first, 3*time.Minute, client.ErrNotAcquired)
 			run(first.Add(tc.interval), 0, client.ErrNotAcquired)
 		})
+	}
+}
+
+func TestLockerAcceptsARunThatDaylightSavingMoved(t *testing.T) {
+	t.Parallel()
+	const crontab = "30 2 * * *"
+	c, start := testbed.Start(t), timeIn(t, "Europe/Berlin", "2030-03-30 03:00:00")
+	for _, want := range []error{nil, client.ErrNotAcquired} {
+		h := newHost(t, c, start)
+		h.add(crontab, Config{Crontab: crontab, Location: start.Location()}, gocron.WithName("report"), runAfterTransition)
+		h.want(h.advance(timeIn(t, "Europe/Berlin", "2030-03-31 03:30:00").Sub(start)), want, "")
 	}
 }
 
@@ -164,11 +189,10 @@ func TestElectorSkipsSilentlyOnlyForALeader(t *testing.T) {
 	b.want(second.IsLeader(ctx), ErrNotLeader, "")
 
 	// The second host has skipped a tick, which the first would miss if its scheduler had not started yet.
-	first.Close() // waits for the callback that logs
-	a.want(nil, nil, "a recent run may be missing")
-	_, err := second.Wait(ctx)
+	a.awaitLog("a recent run may be missing")
+	first.Close()
+	b.awaitLog("its last runs are missing")
 	second.Close()
-	b.want(err, nil, "its last runs are missing")
 
 	a.Partition()
 	brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
