@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,14 +20,15 @@ var ErrNotLeader = errors.New("gocronlock: this host is not the leader")
 const (
 	// electionWait is how long a run waits for an election that has no known leader.
 	electionWait = 5 * time.Second
-	// recheckInterval is the time between two reads of the leader during that wait.
+	// recheckInterval is the time between two reads of the leader during that wait, and between two checks for a new term.
 	recheckInterval = time.Second
 )
 
 // Elector lets only the leader start jobs. A job gets the fencing token from Token. A change of leader can repeat a tick,
 // and a crashed leader misses the ticks until its lease expires; a Locker prevents both.
 //
-// Shut the scheduler down before you close the elector, which does not know when a job ends.
+// The elector does not know when a job ends. Close resigns at once, so call it only after the scheduler's Shutdown has
+// succeeded. If the client is closed instead, no further job starts, and the leadership is left to expire.
 type Elector struct {
 	*client.Candidate
 
@@ -40,7 +42,18 @@ var _ gocron.Elector = (*Elector)(nil)
 // A skipped run that may not have run on any host is written to the logger of the client's Etcd.
 func NewElector(c *client.Client, election, identity string) *Elector {
 	s := &standby{client: c, election: election, identity: identity}
-	return &Elector{c.Elect(election, identity, 0, s.warnOfTakeover), s}
+	// With a callback, the client would take its return for the end of the jobs, and resign when it is closed.
+	candidate := c.Elect(election, identity, 0, nil)
+	s.watching.Go(func() { s.watchTerms(candidate) })
+	return &Elector{candidate, s}
+}
+
+// Close ends the candidate and resigns. It is idempotent.
+func (e *Elector) Close() {
+	e.Candidate.Close()
+	if e.standby != nil {
+		e.standby.watching.Wait()
+	}
 }
 
 // IsLeader returns nil on the leader, and otherwise ErrNotLeader or the error that has ended the candidate. If no host
@@ -60,6 +73,8 @@ type standby struct {
 	namesake atomic.Int64
 	// lastSkip is when a run was last left to another leader, or nil.
 	lastSkip atomic.Pointer[time.Time]
+	// watching counts the goroutine of watchTerms.
+	watching sync.WaitGroup
 }
 
 // awaitElection reports whether the candidate leads. It logs an error if no host is known to.
@@ -92,12 +107,28 @@ func leadsWithin(ctx context.Context, candidate *client.Candidate, d time.Durati
 	return err == nil
 }
 
+// watchTerms calls warnOfTakeover for each new term, until the candidate ends.
+func (s *standby) watchTerms(candidate *client.Candidate) {
+	var latest fence.Token
+	for {
+		token, err := candidate.Wait(context.Background())
+		if err != nil {
+			return
+		}
+		if token != latest {
+			latest = token
+			s.warnOfTakeover()
+		}
+		select {
+		case <-time.After(recheckInterval):
+		case <-candidate.Done():
+		}
+	}
+}
+
 // warnOfTakeover reports that a change of leader can lose a run. The previous leader's key may have outlived it, and the
 // standbys leave runs to this host even before its scheduler has started.
-func (s *standby) warnOfTakeover(token fence.Token) {
-	if token == 0 {
-		return
-	}
+func (s *standby) warnOfTakeover() {
 	log := s.client.Etcd().GetLogger().Sugar().With("election", s.election)
 	if skipped := s.lastSkip.Swap(nil); skipped != nil {
 		log.Warnw("gocronlock: this host now leads; if the previous leader failed, its last runs are missing", "last-skipped-run", *skipped)

@@ -136,6 +136,23 @@ func TestElectorRunsJobsOnTheLeader(t *testing.T) {
 	}
 }
 
+// A job may still be running, because gocron does not tell an elector when it ends.
+func TestClosingTheClientDoesNotResignTheElector(t *testing.T) {
+	t.Parallel()
+	c := testbed.Start(t)
+	h, observer := c.Host(), c.Host()
+	elector := NewElector(h.Client, "scheduler", "a")
+	token, err := elector.Wait(t.Context())
+	testbed.Check(t, err)
+	testbed.Check(t, h.Close(t.Context()))
+	if leader, err := observer.Leader(t.Context(), "scheduler"); leader.Token != token {
+		t.Errorf("the leader is %+v, %v; want token %v", leader, err, token)
+	}
+	if err := elector.IsLeader(t.Context()); !errors.Is(err, client.ErrClosed) {
+		t.Errorf("a further run got %v", err)
+	}
+}
+
 func TestRecipeIsTheExample(t *testing.T) {
 	testbed.CheckRecipe(t, "gocronlock", "docs/develop/jobs.md")
 }
