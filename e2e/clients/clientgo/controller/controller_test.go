@@ -31,7 +31,6 @@ func newManager(c *client.Client, config *rest.Config) (manager.Manager, *k8sloc
 	mgr, err := manager.New(config, manager.Options{
 		LeaderElection:                      true,
 		LeaderElectionResourceLockInterface: lock,
-		LeaderElectionReleaseOnCancel:       true,
 	})
 	return mgr, lock, err
 }
