@@ -77,7 +77,7 @@ func (g *Grant) Key() string { return g.key }
 
 // Context returns a context that is cancelled when the grant ends: on release, before the lease can
 // expire, or when the client learns of a force-release. It has no deadline, because renewals extend
-// the lease.
+// the lease. After a system suspend, a Done channel from before it can close up to 100 ms late, whereas Err and Lost are exact.
 func (g *Grant) Context() context.Context { return g.context() }
 
 // context returns held, which it creates if necessary.
