@@ -3,12 +3,15 @@ package client
 import (
 	"cmp"
 	"context"
+	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/latchkey-db/latchkey/fence"
+	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
 var termEndings = map[string]func(*Client, *Candidate){
@@ -233,5 +236,24 @@ func TestClosingTheClientDoesNotResignWithoutACallback(t *testing.T) {
 		}
 		time.AfterFunc(time.Second, cand.Close)
 		f.wantResignationAfter(t, time.Second)
+	})
+}
+
+func TestSlowBlockIsLoggedOncePerTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newElectionFake(t)
+		var log strings.Builder
+		f.c.etcd.WithLogger(etcdlog.New(slog.New(slog.NewTextHandler(&log, nil))))
+		wantError(t, f.c.Do(t.Context(), "a", func(ctx context.Context, _ fence.Token) error {
+			time.Sleep(2 * fakeTTL)
+			check(t, f.c.Close(ctx))
+			time.Sleep(3*fakeTTL + time.Second)
+			return nil
+		}), ErrClosed)
+		time.Sleep(2 * fakeTTL)
+		synctest.Wait()
+		if got := strings.Count(log.String(), "the work has not stopped"); got != 3 {
+			t.Errorf("got %d warnings, want 3:\n%s", got, &log)
+		}
 	})
 }

@@ -19,7 +19,7 @@ func goWatchLeavesFrozenNode(e *env) {
 	for range clients {
 		locks, err := client.Dial(client.Config{Endpoints: e.endpoints})
 		check(e.T, err)
-		defer locks.Close(context.Background())
+		e.Cleanup(func() { _ = locks.Close(context.Background()) })
 		watch := locks.Etcd().Watch(e.Context(), e.name, clientv3.WithCreatedNotify())
 		<-watch
 		watches = append(watches, watch)

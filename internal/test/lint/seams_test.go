@@ -28,7 +28,7 @@ var contextReaders = []string{
 	"api/exchange.go", "api/watch_relay.go", "internal/api/clientconn/conn.go", "internal/api/clientconn/sniff.go",
 	"internal/api/callmux/call.go", "internal/command/diagnose.go",
 	// The application's own values.
-	"client/lead.go",
+	"client/block.go",
 }
 
 // declaredInterfaces returns the interfaces that files declare, as package.Name.
