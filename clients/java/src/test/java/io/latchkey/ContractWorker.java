@@ -32,6 +32,7 @@ public final class ContractWorker {
     private final String name;
     private final Duration ttl;
     private final String id;
+    private final EndingWorker ending;
     /** The reasons to leave the block. */
     private final BlockingQueue<String> exits = new LinkedBlockingQueue<>();
     private final Map<String, String> options = new HashMap<>();
@@ -52,10 +53,14 @@ public final class ContractWorker {
         if (options.containsKey("listener")) {
             builder.listener(new Printer(this::onEvent));
         }
+        if (args[0].equals("claim")) {
+            builder.requestTimeout(millis("wait_ms").orElseThrow());
+        }
         client = builder.build();
         name = args[2];
         ttl = Duration.ofMillis(Math.round(Double.parseDouble(args[3]) * 1000));
         id = args[4];
+        ending = new EndingWorker(client, name, ttl, bounded(), options, exits);
     }
 
     /** Runs until the input ends. */
@@ -65,6 +70,10 @@ public final class ContractWorker {
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         System.out.println("ready");
         for (String command = in.readLine(); command != null; command = in.readLine()) {
+            if (args[0].equals("work") && !command.equals("start")) {
+                worker.steerWork(command);
+                continue;
+            }
             switch (command) {
                 case "start" -> work.start();
                 case "cancel" -> work.interrupt();
@@ -79,10 +88,21 @@ public final class ContractWorker {
         work.join();
     }
 
+    private void steerWork(String command) {
+        if (command.equals("close")) {
+            new Thread(ending::closeAndReport).start();
+        } else {
+            exits.add(command);
+        }
+    }
+
     private void close() {
         closing = true;
-        client.close();
-        exits.add("closed");
+        try {
+            client.close();
+        } finally {
+            exits.add("closed");
+        }
     }
 
     private void work(String mode) {
@@ -92,6 +112,9 @@ public final class ContractWorker {
                 case "lead" -> client.lead(name, id, ttl, this::lead);
                 case "elect" -> elect();
                 case "schedule" -> schedule();
+                case "work" -> ending.work();
+                case "service" -> ending.serve();
+                case "claim" -> ending.claim();
                 case "fleet" -> fleet();
                 case "burst" -> burst();
                 default -> throw new IllegalArgumentException("unknown mode " + mode);
@@ -124,10 +147,14 @@ public final class ContractWorker {
         return Optional.ofNullable(options.get(option)).map(Long::parseLong).map(Duration::ofMillis);
     }
 
-    private void lock() throws InterruptedException, Thrown {
-        LockOptions how = LockOptions.ttl(ttl).clientId(id);
+    private LockOptions bounded() {
+        LockOptions how = LockOptions.ttl(ttl);
         how = millis("hold_at_most_ms").map(how::holdAtMost).orElse(how);
-        how = millis("hold_at_least_ms").map(how::holdAtLeast).orElse(how);
+        return millis("hold_at_least_ms").map(how::holdAtLeast).orElse(how);
+    }
+
+    private void lock() throws InterruptedException, Thrown {
+        LockOptions how = bounded().clientId(id);
         Optional<Duration> wait = millis("wait_ms");
         List<String> names = List.of(name, options.getOrDefault("also", name));
         for (int left = Integer.parseInt(options.getOrDefault("attempts", "1")); left > 0; left--) {
