@@ -12,7 +12,7 @@ import java.util.concurrent.locks.Lock;
  *
  * <p>It is reentrant per thread and instance. Unlike a local lock it can be lost. The thread's next attempt to lock
  * it then throws {@link LockLostException}, and a further one acquires it again. The last {@link #unlock} of the lost
- * hold throws too. If a thread ends while it holds the lock, the client releases it.
+ * hold throws too. If a thread ends without unlocking, the client logs a warning and keeps renewing the lock.
  */
 public final class FencedLock implements Lock {
     /** Updated before each release and after each acquire, for the memory ordering that Lock requires. */
@@ -144,13 +144,13 @@ public final class FencedLock implements Lock {
 
     private boolean enter(Optional<Grant> grant) {
         ORDER.incrementAndGet();
-        grant.ifPresent(granted -> holds.set(new Hold(granted.receive(), holds.get())));
+        grant.ifPresent(granted -> holds.set(new Hold(granted.receive(Thread.currentThread()), holds.get())));
         return grant.isPresent();
     }
 
     private Call<Optional<Grant>> acquire(long wait) {
-        Locks.Caller caller = Locks.Caller.current(true);
-        LockOptions own = options.clientId == null ? options.clientId(locks.clientIdOf(caller.thread())) : options;
+        Thread caller = Thread.currentThread();
+        LockOptions own = options.clientId == null ? options.clientId(locks.clientIdOf(caller)) : options;
         return locks.tryAcquire(names, own, wait, caller);
     }
 }

@@ -125,12 +125,17 @@ public final class Grant implements AutoCloseable {
 
     /** Passes the grant to the application. If it is already lost, this releases it and throws. */
     Grant receive() {
+        return receive(null);
+    }
+
+    /** Like {@link #receive()}. The owner is the only thread that can release the grant, or null. */
+    Grant receive(Thread owner) {
         session.receive(); // before the check, so that a concurrent close cannot lift a holder's minimum
         if (!isHeld()) {
             abandon();
             check();
         }
-        LeakWatch.start(this);
+        LeakWatch.start(this, owner);
         return this;
     }
 

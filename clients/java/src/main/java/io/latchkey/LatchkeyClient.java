@@ -71,14 +71,14 @@ public final class LatchkeyClient implements AutoCloseable {
      * The loss of one is the loss of the grant.
      */
     public Grant lockAll(Collection<String> names, LockOptions options) throws InterruptedException {
-        return locks.acquire(Locks.checkNames(names), options, Locks.Caller.current(false)).await().receive();
+        return locks.acquire(Locks.checkNames(names), options, Thread.currentThread()).await().receive();
     }
 
     /** Like {@link #lockAll}, but returns empty, with none of the locks, if one stays busy for {@code wait}. */
     public Optional<Grant> tryLockAll(Collection<String> names, LockOptions options, Duration wait)
             throws InterruptedException {
         return locks.tryAcquire(Locks.checkNames(names), options, Clock.nanos(Objects.requireNonNull(wait, "wait")),
-                Locks.Caller.current(false)).await().map(Grant::receive);
+                Thread.currentThread()).await().map(Grant::receive);
     }
 
     /** Like {@link #acquireAsync(String, LockOptions)}, for an exclusive lock. */

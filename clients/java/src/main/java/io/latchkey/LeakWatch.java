@@ -4,9 +4,13 @@ import java.lang.System.Logger.Level;
 import java.lang.ref.PhantomReference;
 import java.lang.ref.ReferenceQueue;
 
-/** Warns if a held grant is collected. It never releases the lock, because work may still use the token. */
+/**
+ * Warns once if the application can no longer release a held grant. It never releases the lock, because work may still
+ * use the token.
+ */
 final class LeakWatch extends PhantomReference<Grant> {
     private static final ReferenceQueue<Grant> COLLECTED = new ReferenceQueue<>();
+    private static final long OWNER_POLL = Clock.SECOND;
 
     private final GrantState state;
     private final String subject;
@@ -17,17 +21,36 @@ final class LeakWatch extends PhantomReference<Grant> {
         subject = grant.session.subject;
     }
 
-    static void start(Grant grant) {
-        grant.session.ended.add(new LeakWatch(grant)::clear); // the listener also keeps the watch reachable
+    /** The owner is the only thread that can release the grant, or null. */
+    static void start(Grant grant, Thread owner) {
+        LeakWatch watch = new LeakWatch(grant);
+        if (owner == null) {
+            grant.session.ended.add(watch::clear); // the listener also keeps the watch reachable
+        } else {
+            watch.clear(); // the owner's end also drops the grant, which must not cause a second warning
+            watch.poll(owner);
+        }
     }
 
     /** Logs the leaks since the last call, without blocking. Unlike a Cleaner, it needs no thread of its own. */
     static void report() {
         while (COLLECTED.poll() instanceof LeakWatch watch) {
-            if (watch.state.isLeased()) {
-                Threads.log(Level.WARNING, "the grant of " + watch.subject + " was garbage collected while held, so it"
-                        + " is renewed until the client closes; keep each grant, and close it", null);
-            }
+            watch.warn("was garbage collected while held", "keep each grant, and close it");
+        }
+    }
+
+    private void poll(Thread owner) {
+        if (!owner.isAlive()) {
+            warn("belongs to thread \"" + owner.getName() + "\", which has ended", "call unlock in a finally block");
+        } else if (state.isLeased()) {
+            Threads.onTimer(OWNER_POLL, () -> poll(owner));
+        }
+    }
+
+    private void warn(String problem, String remedy) {
+        if (state.isLeased()) {
+            Threads.log(Level.WARNING, "the grant of " + subject + " " + problem
+                    + ", so it is renewed until the client closes; " + remedy, null);
         }
     }
 }

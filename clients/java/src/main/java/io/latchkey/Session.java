@@ -38,7 +38,7 @@ final class Session {
     final long ttl;
     /** Fires when renewals stop. Its listeners must not block. */
     final Signal ended = new Signal();
-    /** Fires when the client starts to close or the owner has ended, before the lease is revoked. */
+    /** Fires when the client starts to close, before the lease is revoked. */
     final Signal evicted = new Signal();
     /** Fires at the first call of {@link #close()}. */
     final Signal closing = new Signal();
@@ -61,8 +61,6 @@ final class Session {
     private volatile boolean received;
     /** Whether the server may have started a minimum, even if no grant has arrived. It is used on the loop. */
     private boolean mayHaveMinimum;
-    /** If set, the only thread that can release the lock. */
-    private volatile Thread owner;
     /** If set, it returns the thread that runs a leader's work, or null. The lease must outlast that work. */
     private volatile Supplier<Thread> worker;
 
@@ -145,10 +143,6 @@ final class Session {
 
     void receive() {
         received = true;
-    }
-
-    void ownedBy(Thread thread) {
-        owner = thread;
     }
 
     void outlast(Supplier<Thread> thread) {
@@ -313,14 +307,6 @@ final class Session {
     private void renew() {
         if (ended.fired()) {
             return;
-        }
-        Thread thread = owner;
-        if (thread != null && !thread.isAlive()) {
-            owner = null;
-            Threads.NOTICES.execute(() -> {
-                evicted.fire(() -> lost(Reason.RELEASED, "its thread ended without unlocking it"));
-                close();
-            });
         }
         long started = Clock.now();
         Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));

@@ -55,9 +55,14 @@ class FencedLockTest extends WithServer {
     }
 
     @Test
-    void releasedIfItsThreadEnds() throws Exception {
-        assertTrue(Job.start(client.newLock(name, LockOptions.ttl(SHORT_TTL))::tryLock).get());
-        eventually(() -> client.holders(name).isEmpty());
+    void staysHeldIfItsThreadEnds() throws Exception {
+        try (Logs logs = new Logs()) {
+            assertTrue(Job.start(client.newLock(name, LockOptions.ttl(SHORT_TTL))::tryLock).get());
+            System.gc();
+            logs.await("WARNING", name, "has ended");
+            assertFalse(client.newLock(name, LONG).tryLock(SHORT_TTL.toSeconds() + 1, TimeUnit.SECONDS));
+            assertEquals(1, logs.count(name));
+        }
     }
 
     @Test
