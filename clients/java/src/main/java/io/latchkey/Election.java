@@ -120,9 +120,9 @@ final class Election {
                 changes.await(keyOf(read.at("/kvs/1")), read);
             }
         }
-        session.monitor(Request.get(key), read -> tokenOf(read) == token);
+        session.renewer.monitor(Request.get(key), read -> tokenOf(read) == token);
         return new Call<>(sessions.closing, abort -> {
-            abort.add(() -> session.failWaiter(abort::exception));
+            abort.add(() -> session.renewer.failWaiter(abort::exception));
             return Grant.of(session, Map.of(name, token), LockOptions.Bounds.NONE, started);
         }).await();
     }

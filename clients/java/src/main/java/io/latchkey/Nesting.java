@@ -51,7 +51,7 @@ final class Nesting {
             return;
         }
         Loop.after(delay, () -> {
-            if (session.waits()) {
+            if (session.renewer.waits()) {
                 transport.send(Request.inspect(name), session.ended, transport.timeout).whenComplete((response, e) -> {
                     if (e != null || !checkQueue(identity, name, session, response.body().path("waiters"))) {
                         watch(identity, name, session, Math.min(2 * delay, Pacing.MAX_PATIENCE));
@@ -68,7 +68,7 @@ final class Nesting {
         for (JsonNode waiter : waiters) {
             if (session.id.equals(waiter.path("session_id").asText())) {
                 if (blocked) {
-                    session.failWaiter(() -> deadlock(identity, name, "a waiter that waits for this thread"));
+                    session.renewer.failWaiter(() -> deadlock(identity, name, "a waiter that waits for this thread"));
                 }
                 return true;
             }

@@ -27,7 +27,7 @@ final class Sessions {
                 open.add(session);
             }
             session.closed.add(() -> remove(session));
-            session.start();
+            session.renewer.start();
             return session;
         });
     }

@@ -1,0 +1,195 @@
+package io.latchkey;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import io.latchkey.LockLostException.Reason;
+import java.lang.System.Logger.Level;
+import java.util.HashSet;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.function.Predicate;
+import java.util.function.Supplier;
+
+/** Renews a session's lease and checks its queue entries, until the session ends. Times are in nanoseconds. */
+final class Renewer {
+    /** Leaves 70% of the TTL for an outage and the renewal after it. */
+    private static final int RENEWALS_PER_TTL = 4;
+    /** Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare. */
+    private static final long MAX_RENEWAL_INTERVAL = 4 * Clock.SECOND;
+    private static final long RENEWAL_POLL = 20 * Clock.MILLISECOND;
+
+    private final Session session;
+    private final Transport transport;
+    private final Signal ended;
+    private final long ttl;
+    private final long interval;
+    /** The monitors that lack permission. They could miss a force-release, so renewals do not count meanwhile. */
+    private final Set<Request> denied = new HashSet<>();
+    /** The send time of the last renewal that the server accepted. It is used on the loop. */
+    private long accepted;
+    private volatile Request renewal;
+    /** The suffix of an expiry's message. It is empty unless an attempt has failed since the last renewal. */
+    private volatile String lastFailure = "";
+
+    /** The send time of the last renewal that counts. Invariant: it stays once a granted session has run out. */
+    private long renewed;
+    /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
+    private boolean granted;
+    private long grantedAt;
+
+    /** {@code opened} is the send time of the request that opened the session. */
+    Renewer(Session session, Transport transport, long opened) {
+        this.session = session;
+        this.transport = transport;
+        ended = session.ended;
+        ttl = session.ttl;
+        interval = Math.min(ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL);
+        renewed = opened;
+        renewal = Request.renewSession(session.id);
+    }
+
+    synchronized void start() {
+        scheduleRenewal(renewed);
+    }
+
+    /** Returns the time for which the lease is guaranteed to last. */
+    synchronized long remaining() {
+        return ended.fired() ? 0 : Math.max(0, expiry() - Clock.now());
+    }
+
+    /** Returns the time until which the lease is sure to last. 5% of the TTL is reserved for clock drift. */
+    synchronized long expiry() {
+        return renewed + ttl - ttl / 20;
+    }
+
+    /** Returns the error for a lease that has run out. */
+    LockLostException expired() {
+        return session.lost(Reason.EXPIRED, "its lease was not renewed in time" + lastFailure);
+    }
+
+    /** Makes the lease a holder's. If its renewals are overdue, it first waits for one. */
+    synchronized CompletableFuture<Void> awaitRenewal(long since) {
+        ended.check();
+        if (remaining() >= ttl / 3 * 2 || renewed >= since && remaining() > 0) {
+            granted = true;
+            grantedAt = since;
+            return CompletableFuture.completedFuture(null);
+        }
+        if (Clock.now() - since > transport.timeout) {
+            throw transport.unavailable(since, transport.timeout, null);
+        }
+        return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since));
+    }
+
+    void renewWith(Request request) {
+        renewal = request;
+    }
+
+    /** Repeats a read as often as the renewal, and ends the session if the result fails the test. */
+    void monitor(Request request, Predicate<JsonNode> held) {
+        monitor(request.asStep(), held, Pacing.earlier(interval));
+    }
+
+    private void monitor(Request request, Predicate<JsonNode> held, long delay) {
+        Loop.after(delay, () -> {
+            long started = Clock.now();
+            transport.send(request, ended, transport.timeout).thenApply(Response::require).whenComplete((body, e) -> {
+                if (Loop.cause(e) instanceof PermissionDeniedException cause) {
+                    denied.add(request);
+                    transport.failed(cause);
+                    failed(cause);
+                } else if (e != null) {
+                    Threads.log(Level.DEBUG, "cannot check " + session.subject + ": " + Loop.cause(e), null);
+                } else if (held.test(body)) {
+                    denied.remove(request);
+                    extend();
+                } else {
+                    session.lose(session.lost(Reason.TAKEN, Session.TAKEN));
+                }
+                if (!ended.fired()) {
+                    monitor(request, held, started + Pacing.earlier(interval) - Clock.now());
+                }
+            });
+        });
+    }
+
+    private void scheduleRenewal(long sent) {
+        renewWhenDue(sent, Clock.now() - sent, Pacing.earlier(MAX_RENEWAL_INTERVAL),
+                sent + Pacing.earlier(ttl / RENEWALS_PER_TTL));
+    }
+
+    /** A slow server gets fewer renewals, but a holder still checks for a force-release every five seconds. */
+    private synchronized void renewWhenDue(long sent, long took, long pause, long latest) {
+        long from = granted ? Math.max(sent + Math.min(took, Clock.SECOND), grantedAt) : sent + 2 * took;
+        long left = Math.min(from + pause, latest) - Clock.now();
+        if (left <= 0) {
+            Loop.execute(this::renew);
+        } else if (!ended.fired()) {
+            Loop.after(Math.min(left, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(sent, took, pause, latest));
+        }
+    }
+
+    private void renew() {
+        if (ended.fired()) {
+            return;
+        }
+        long started = Clock.now();
+        Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));
+        transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
+            if (response.gone()) {
+                session.lose(session.lost(response, Session.TAKEN));
+                return;
+            }
+            response.require();
+            accepted = response.sent();
+            extend();
+            scheduleRenewal(response.sent());
+        }).whenComplete((unused, e) -> {
+            overdue.cancel(false);
+            if (e != null && !ended.fired()) {
+                renewAgain(Loop.cause(e));
+            }
+        });
+    }
+
+    /** Only the expiry of the lease ends the attempts. */
+    private void renewAgain(Throwable failure) {
+        if (failure instanceof LatchkeyException cause) {
+            failed(cause);
+            if (remaining() == 0 && failWaiter(() -> cause)) {
+                return;
+            }
+        }
+        transport.failed(failure);
+        long pause = Math.min(Pacing.earlier(Pacing.MAX_PAUSE), Pacing.renewal(ttl, expiry() - Clock.now()));
+        Loop.after(pause, this::renew);
+    }
+
+    private synchronized void extend() {
+        if (accepted > renewed && (!granted || remaining() > 0 && denied.isEmpty())) {
+            renewed = accepted;
+            lastFailure = "";
+        }
+    }
+
+    synchronized boolean waits() {
+        return !granted && !ended.fired();
+    }
+
+    /** Ends the session unless it is a holder's, and reports whether it has ended. */
+    synchronized boolean failWaiter(Supplier<LatchkeyException> cause) {
+        if (!granted) {
+            ended.fire(cause);
+        }
+        return ended.fired();
+    }
+
+    private void failed(LatchkeyException cause) {
+        lastFailure = "; last failure: " + cause.getMessage();
+        reportFailure(cause);
+    }
+
+    private void reportFailure(LatchkeyException cause) {
+        session.report((listener, name) -> listener.renewalFailed(name, cause));
+    }
+}
