@@ -20,6 +20,7 @@ final class AsyncScope<T> {
         result = new AbortingFuture<>(() -> acquire.cancel(false));
     }
 
+    /** The acquire's grant must not have been passed to the application. */
     static <T> CompletableFuture<T> start(CompletableFuture<Grant> acquire,
             Function<? super Grant, ? extends CompletionStage<T>> work) {
         AsyncScope<T> scope = new AsyncScope<>(acquire, work);
@@ -32,15 +33,25 @@ final class AsyncScope<T> {
         if (failure != null) {
             result.deliver(null, failure);
         } else if (result.isPending()) {
-            run(grant).whenComplete((value, thrown) -> exit(grant, value, Loop.cause(thrown)));
+            runBlock(grant);
         } else {
             grant.abandon();
         }
     }
 
+    private void runBlock(Grant grant) {
+        Block block;
+        try {
+            block = Block.enter(grant);
+        } catch (LatchkeyException e) {
+            result.deliver(null, e);
+            return;
+        }
+        block.call(() -> run(grant)).whenComplete((value, thrown) -> exit(grant, value, Loop.cause(thrown)));
+    }
+
     private CompletionStage<T> run(Grant grant) {
         try {
-            grant.check();
             return Objects.requireNonNull(work.apply(grant), "work returned null instead of a stage");
         } catch (Throwable e) {
             return CompletableFuture.failedFuture(e);

@@ -1,21 +1,23 @@
 package io.latchkey;
 
+import io.latchkey.LockLostException.Reason;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.OptionalLong;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 
 /** Takes part in an election in the background until it is closed. It is thread-safe. */
 public final class Candidate implements AutoCloseable {
-    private final String name;
-    private final Signal clientClosing;
-    private final Events<Consumer<OptionalLong>> changes;
+    private final Election election;
+    private final String value;
+    private final long ttl;
+    /** Null if there is no callback. The client then cannot see when a term's work ends. */
+    private final Consumer<OptionalLong> onChange;
     private final Thread thread;
-    /** Fires after the last resignation. */
+    /** Fires when the candidate has stopped campaigning. */
     private final Signal ended = new Signal();
     /** Is notified at the start of a term and at the candidate's end. */
     private final Object mutex = new Object();
@@ -24,21 +26,13 @@ public final class Candidate implements AutoCloseable {
     private volatile Grant term;
     private volatile boolean closed;
     private volatile LatchkeyException failure;
-    /** Null unless the callback is running. */
-    private volatile Thread callbackThread;
-    /** The callback's last argument. Only its thread uses this. */
-    private OptionalLong reported = OptionalLong.empty();
 
-    /** Runs the leader helper. */
-    interface Campaign {
-        void run(LeaderTask<Void, RuntimeException> task) throws InterruptedException;
-    }
-
-    Candidate(String name, Campaign campaign, Signal clientClosing, Consumer<OptionalLong> onChange) {
-        this.name = name;
-        this.clientClosing = clientClosing;
-        changes = new Events<>(onChange);
-        thread = Threads.daemons("candidate-" + name).newThread(() -> run(campaign));
+    Candidate(Election election, String value, long ttl, Consumer<OptionalLong> onChange) {
+        this.election = election;
+        this.value = value;
+        this.ttl = ttl;
+        this.onChange = onChange;
+        thread = Threads.daemons("candidate-" + election.name).newThread(this::run);
     }
 
     /** Reports whether this candidate leads. It checks the lease clock, and makes no request. */
@@ -77,13 +71,16 @@ public final class Candidate implements AutoCloseable {
     }
 
     /**
-     * Stops leading at once, and does not block. After the callback has returned from the end of the term, or after
-     * one TTL, the candidate resigns and joins the end of the queue. A standby keeps its position.
+     * Stops leading at once, and does not block. After the callback has returned from the end of the term, the
+     * candidate resigns and joins the end of the queue. A standby keeps its position.
      */
     public void stepDown() {
         Grant current = term;
         if (current != null) {
-            current.state.cancel("the candidate stepped down");
+            current.session.stop(Reason.RELEASED, "the candidate stepped down");
+            if (onChange == null) {
+                current.session.close();
+            }
         }
     }
 
@@ -100,29 +97,48 @@ public final class Candidate implements AutoCloseable {
 
     /**
      * Resigns as {@link #stepDown} does, or leaves the queue, and ends the candidate. It waits for that, unless the
-     * callback is the caller. It works on an interrupted thread, and is idempotent.
+     * caller is inside a callback, a leader's task or a function of {@code withLockAsync} of the same client. It works
+     * on an interrupted thread and after {@link LatchkeyClient#close}, and is idempotent.
+     *
+     * @throws LatchkeyException if the callback has not returned after one TTL. The candidate resigns when it does.
      */
     @Override
     public void close() {
         closed = true;
         thread.interrupt();
-        Resignation.await(ended, this::worker);
+        Grant last = term;
+        if (last != null && onChange == null) {
+            last.session.closeAndWait(Clock.FOREVER);
+        } else if (last != null && !last.session.closing.fired()) {
+            if (Block.surroundsCaller(election.transport)) {
+                return;
+            }
+            Block block = last.session.block();
+            if (!block.await(last.session.closing, Clock.now() + last.session.ttl)) {
+                throw block.stillRunning();
+            }
+        }
+        ended.await(Long.MAX_VALUE);
     }
 
     Candidate start() {
-        clientClosing.check();
+        election.sessions.closing.check();
         thread.start();
         return this;
     }
 
-    private void run(Campaign campaign) {
+    private void run() {
         try {
-            campaign.run(this::lead);
+            if (onChange == null) {
+                leadWithoutCallback();
+            } else {
+                election.lead(value, ttl, this::reportTerm);
+            }
         } catch (InterruptedException | RuntimeException | Error e) {
-            if (!closed && !clientClosing.fired()) {
+            if (!closed && !election.sessions.closing.fired()) {
                 failure = e instanceof LatchkeyException cause ? cause
                         : (LatchkeyException) new LatchkeyException("the candidate failed: " + e).initCause(e);
-                Threads.log(Level.ERROR, "no longer campaigning for \"" + name + "\"", e);
+                Threads.log(Level.ERROR, "no longer campaigning for \"" + election.name + "\"", e);
             }
         } finally {
             ended.fire(() -> failure().orElseGet(() -> new LatchkeyException("the candidate is closed")));
@@ -130,39 +146,37 @@ public final class Candidate implements AutoCloseable {
         }
     }
 
-    private Void lead(Grant grant) throws InterruptedException {
-        Session session = grant.session;
-        session.outlast(this::worker);
+    private void leadWithoutCallback() throws InterruptedException {
+        while (true) {
+            Grant grant = election.win(value, ttl, Grant::receive);
+            if (begin(grant)) {
+                grant.session.stopping.await();
+                election.sessions.closing.check(); // the work may still run, so the lease is left to expire
+            }
+            grant.session.closeAndWait(Session.CLEANUP_WAIT);
+            election.pause();
+        }
+    }
+
+    private Void reportTerm(Grant grant) {
+        if (begin(grant)) {
+            report(OptionalLong.of(grant.token()));
+            grant.session.stopping.await(Long.MAX_VALUE);
+            report(OptionalLong.empty());
+        }
+        return null;
+    }
+
+    /** Starts a term, unless the candidate is closed. A concurrent close either sees the term or prevents it. */
+    private boolean begin(Grant grant) {
         term = grant;
         wake();
-        changes.send(this::report);
-        try {
-            new CountDownLatch(1).await(); // the helper interrupts this at the end of the term
-            return null;
-        } finally {
-            changes.send(this::report);
-            changes.send(unused -> session.close());
-            Resignation.limit(session);
-            session.closing.await(Long.MAX_VALUE);
-        }
+        return !closed;
     }
 
-    /** Returns the thread that delays a resignation, or null. */
-    private Thread worker() {
-        Thread running = callbackThread;
-        // System.exit waits for the shutdown hooks, and the caller may be one of them.
-        return running != null && Threads.exits(running) ? Thread.currentThread() : running;
-    }
-
-    /** Brings the callback up to date. One that has blocked thus skips the terms that have ended meanwhile. */
-    private void report(Consumer<OptionalLong> callback) {
-        for (OptionalLong token = token(); !token.equals(reported); token = token()) {
-            reported = reported.isPresent() ? OptionalLong.empty() : token;
-            Thread.interrupted(); // a call must not inherit an interrupt
-            callbackThread = Thread.currentThread();
-            Threads.guard(() -> callback.accept(reported));
-            callbackThread = null;
-        }
+    private void report(OptionalLong token) {
+        Thread.interrupted(); // a call must not inherit an interrupt
+        Threads.guard(() -> onChange.accept(token));
     }
 
     private void wake() {

@@ -9,14 +9,15 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
+import java.util.function.Function;
 
 /** An election on the keys of etcd's concurrency.Election: the oldest key under NAME/ leads. */
 final class Election {
     private static final long CAMPAIGN_PAUSE = 250 * Clock.MILLISECOND;
 
-    private final Transport transport;
-    private final Sessions sessions;
-    private final String name;
+    final Transport transport;
+    final Sessions sessions;
+    final String name;
 
     Election(Transport transport, Sessions sessions, String name) {
         this.transport = transport;
@@ -24,33 +25,49 @@ final class Election {
         this.name = Json.checkName(name, "election");
     }
 
+    /** Runs the task as a block in each term, until it ends by itself. Nothing interrupts it. */
     <T, E extends Exception> T lead(String value, long ttl, LeaderTask<T, E> task) throws E, InterruptedException {
+        while (true) {
+            Term<T, E> term = win(value, ttl, grant -> new Term<>(grant, Block.enter(grant), task));
+            if (term.run("latchkey-leader-" + name)) {
+                return term.result();
+            }
+            if (sessions.closing.fired()) {
+                throw term.loss().orElseGet(LatchkeyException::closed);
+            }
+            pause();
+        }
+    }
+
+    /** Campaigns until {@code receive} has accepted a term's grant, and returns its result. */
+    <T> T win(String value, long ttl, Function<Grant, T> receive) throws InterruptedException {
         while (true) {
             long started = Clock.now();
             Session session = null;
-            Term<T, E> term = null;
+            T received = null;
             try {
-                try {
-                    session = open(ttl);
-                    term = new Term<>(session, campaign(session, value, started), task);
-                } catch (LatchkeyException | InterruptedException e) {
-                    transport.reportNotAcquired(List.of(name), started, e);
-                    if (!(e instanceof LatchkeyException failure && transport.isTransient(failure))) {
-                        throw e;
-                    }
-                    Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
+                session = open(ttl);
+                received = receive.apply(campaign(session, value, started));
+                return received;
+            } catch (LatchkeyException | InterruptedException e) {
+                transport.reportNotAcquired(List.of(name), started, e);
+                if (!(e instanceof LatchkeyException failure && transport.isTransient(failure))) {
+                    throw e;
                 }
-                if (term != null && term.run("latchkey-leader-" + name)) {
-                    return term.result();
-                }
+                Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
             } finally {
-                if (session != null) {
-                    session.closeAndWait(term != null && term.completed() ? Clock.FOREVER : Session.CLEANUP_WAIT);
+                if (session != null && received == null) {
+                    session.closeAndWait(Session.CLEANUP_WAIT);
                 }
             }
-            sessions.closing.check();
-            TimeUnit.NANOSECONDS.sleep(Pacing.later(CAMPAIGN_PAUSE));
+            pause();
         }
+    }
+
+    /** Waits between two campaigns, and throws if the client is closed. */
+    void pause() throws InterruptedException {
+        sessions.closing.check();
+        TimeUnit.NANOSECONDS.sleep(Pacing.later(CAMPAIGN_PAUSE));
     }
 
     Optional<Leader> leader() throws InterruptedException {

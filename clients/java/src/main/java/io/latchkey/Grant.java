@@ -54,7 +54,7 @@ public final class Grant implements AutoCloseable {
         return token;
     }
 
-    /** Returns false, permanently, once the grant is closed or may be lost. It makes no request. */
+    /** Returns false, permanently, once the grant may be lost or it or its client is closed. It makes no request. */
     public boolean isHeld() {
         return state.isHeld();
     }
@@ -74,8 +74,8 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
-     * Runs a callback once if the grant is lost, or now if it already is. Closing a held grant is not a loss.
-     * Each callback runs on a thread of its own, and may block.
+     * Runs a callback once if the grant is lost, or now if it already is. Closing the client counts as a loss, but
+     * closing a held grant does not. Each callback runs on a thread of its own, and may block.
      */
     public void onLoss(Runnable callback) {
         state.onLoss(Objects.requireNonNull(callback, "callback"));
@@ -94,23 +94,30 @@ public final class Grant implements AutoCloseable {
      * within the request timeout, the release continues in the background until the lease ends. On an old cluster,
      * it first waits for the remainder of {@link LockOptions#holdAtLeast}.
      *
-     * @throws LockLostException if the grant was lost, so the work under it may not have been exclusive
+     * <p>It still releases the lock after {@link LatchkeyClient#close}, and then throws.
+     *
+     * @throws LockLostException if the grant was lost or its client was closed, so the work under it may be incomplete
+     *     or may not have been exclusive
      */
     @Override
     public void close() {
         if (startClose()) {
-            session.closeAndWait(Clock.FOREVER);
+            if (awaitsRevocation()) {
+                session.closeAndWait(Clock.FOREVER);
+            }
+            throwIfLost();
         }
     }
 
     /** Like {@link #close}, but does not block. Cancelling the future does not stop the release. */
     public CompletableFuture<Void> closeAsync() {
-        try {
-            return startClose() ? new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future()
-                    : CompletableFuture.completedFuture(null);
-        } catch (LockLostException e) {
-            return CompletableFuture.failedFuture(e);
+        if (!startClose()) {
+            return CompletableFuture.completedFuture(null);
         }
+        if (!awaitsRevocation()) {
+            return CompletableFuture.failedFuture(state.loss());
+        }
+        return new Call<>(new Signal(), abort -> session.close(Clock.FOREVER)).future(unused -> throwIfLost());
     }
 
     @Override
@@ -118,9 +125,14 @@ public final class Grant implements AutoCloseable {
         return "Grant" + tokens;
     }
 
-    /** Ends the lease of a lost grant, which may still block the lock. A later {@link #close} still throws. */
+    /**
+     * Ends the lease of a lost grant, which may still block a new acquire. A later {@link #close} still throws.
+     * A closed client acquires nothing, and the grant's work may still run, so the lease then stays.
+     */
     void revokeLost() {
-        session.closeAndWait(Session.CLEANUP_WAIT);
+        if (!session.isEvicted()) {
+            session.closeAndWait(Session.CLEANUP_WAIT);
+        }
     }
 
     /** Passes the grant to the application. If it is already lost, this releases it and throws. */
@@ -130,11 +142,7 @@ public final class Grant implements AutoCloseable {
 
     /** Like {@link #receive()}. The owner is the only thread that can release the grant, or null. */
     Grant receive(Thread owner) {
-        session.receive(); // before the check, so that a concurrent close cannot lift a holder's minimum
-        if (!isHeld()) {
-            abandon();
-            check();
-        }
+        session.receive(null);
         LeakWatch.start(this, owner);
         return this;
     }
@@ -142,6 +150,19 @@ public final class Grant implements AutoCloseable {
     /** Releases a grant that the application has not received. */
     void abandon() {
         state.abandon();
+    }
+
+    /** After a real loss, waiting for an unreachable cluster would only delay the exception. */
+    private boolean awaitsRevocation() {
+        LockLostException loss = state.loss();
+        return loss == null || loss.reason() == LockLostException.Reason.CLOSED;
+    }
+
+    private void throwIfLost() {
+        LockLostException loss = state.loss();
+        if (loss != null) {
+            throw loss;
+        }
     }
 
     private boolean startClose() {

@@ -16,14 +16,16 @@ final class GrantState {
     private static final long STOP_TIME = 500 * Clock.MILLISECOND;
 
     private final Session session;
+    /** Fires when the interrupts of a loss have been sent, and its callbacks have started. */
+    private final Signal told = new Signal();
 
     /** Guards the fields below. */
     private final Object mutex = new Object();
     private final List<Runnable> callbacks = new ArrayList<>();
     private final Set<Thread> toInterrupt = new HashSet<>();
     private final Set<Thread> interrupted = new HashSet<>();
-    /** Null until a loss. */
-    private volatile LockLostException loss;
+    /** Whether the holder has been told to stop. */
+    private volatile boolean lost;
     private volatile boolean closed;
 
     private GrantState(Session session) {
@@ -32,37 +34,35 @@ final class GrantState {
 
     static GrantState of(Session session) {
         GrantState state = new GrantState(session);
-        session.evicted.add(state::isHeld); // on the closing thread, so that the notice precedes the release
-        session.ended.add(() -> {
-            if (!state.closed && state.loss == null) {
+        session.stopping.add(() -> {
+            if (!state.closed) {
                 Threads.NOTICES.execute(state::isHeld);
             }
         });
+        session.limitReached.add(() -> state.told.add(() -> Threads.onTimer(STOP_TIME, session::close)));
         return state;
     }
 
     boolean isHeld() {
         // This also records and announces a loss, so that no caller depends on a timer.
-        boolean ended = session.checkExpiry();
-        if (session.evicted.fired()) {
-            lose(session.evicted.exception());
-        } else if (ended) {
-            lose(session.ended.exception());
+        session.checkExpiry();
+        if (session.stopCause() != null) {
+            announce();
         }
         synchronized (mutex) {
-            return !closed && loss == null;
+            return !closed && !lost;
         }
     }
 
     void check() {
         if (!isHeld()) {
-            throw loss == null ? session.lost(Reason.RELEASED, "it was released") : LockLostException.from(loss);
+            throw lost ? loss() : session.lost(Reason.RELEASED, "it was released");
         }
     }
 
     void onLoss(Runnable callback) {
         synchronized (mutex) {
-            if (loss != null) {
+            if (lost) {
                 Threads.CALLBACKS.execute(callback);
             } else if (!closed) {
                 callbacks.add(callback);
@@ -72,27 +72,21 @@ final class GrantState {
 
     void interruptOnLoss() {
         synchronized (mutex) {
-            if (!closed && toInterrupt.add(Thread.currentThread()) && loss != null) {
+            if (!closed && toInterrupt.add(Thread.currentThread()) && lost) {
                 interrupt(Thread.currentThread());
             }
         }
     }
 
-    /** Tells the holder to stop, as a loss does, but leaves the renewals running. */
-    void cancel(String reason) {
-        lose(session.lost(Reason.RELEASED, reason));
-    }
-
-    /** Like {@link #isHeld}, but it announces no loss, and so never blocks. */
+    /** Reports whether the client still renews the grant for its holder. It announces no loss, and so never blocks. */
     boolean isLeased() {
-        return !closed && loss == null && !session.evicted.fired() && session.remaining() > 0;
+        return !closed && session.remaining() > 0;
     }
 
-    boolean wasLost() {
+    /** Returns why the holder was told to stop before it closed the grant, or null. */
+    LockLostException loss() {
         isHeld();
-        synchronized (mutex) {
-            return loss != null;
-        }
+        return lost ? LockLostException.from(session.stopCause()) : null;
     }
 
     void abandon() {
@@ -114,32 +108,28 @@ final class GrantState {
             }
         }
         session.close();
-        if (loss != null) { // waiting for an unreachable cluster would only delay the exception
-            throw LockLostException.from(loss);
-        }
         return true;
     }
 
-    private void lose(LatchkeyException cause) {
+    private void announce() {
         synchronized (mutex) {
-            if (closed || loss != null) {
+            if (closed || lost) {
                 return;
             }
-            loss = LockLostException.from(cause);
-            boolean release = loss.holdLimitReached();
+            lost = true;
             AtomicInteger pending = new AtomicInteger(callbacks.size() + 1);
-            Runnable told = () -> {
-                if (pending.decrementAndGet() == 0 && release) {
-                    Threads.onTimer(STOP_TIME, session::close);
+            Runnable started = () -> {
+                if (pending.decrementAndGet() == 0) {
+                    told.fire(session::stopCause);
                 }
             };
             callbacks.forEach(callback -> Threads.CALLBACKS.execute(() -> {
-                told.run();
+                started.run();
                 callback.run();
             }));
             callbacks.clear();
             toInterrupt.forEach(this::interrupt);
-            told.run();
+            started.run();
         }
     }
 

@@ -123,7 +123,7 @@ public final class LatchkeyClient implements AutoCloseable {
     /**
      * Acquires a lock without blocking, calls {@code work} on another thread, and releases the lock when the work's
      * stage completes or the function throws. The future then gets the work's result. If the work succeeded but the
-     * lock was lost, the future fails with {@link LockLostException}.
+     * lock was lost or the client was closed, the future fails with {@link LockLostException}.
      *
      * <p>Cancelling or completing the future, as {@code orTimeout} does, ends the wait for the lock. Work that has
      * started continues, and keeps the lock until its stage completes.
@@ -131,7 +131,7 @@ public final class LatchkeyClient implements AutoCloseable {
     public <T> CompletableFuture<T> withLockAsync(String name, LockOptions options,
             Function<? super Grant, ? extends CompletionStage<T>> work) {
         Objects.requireNonNull(work, "work");
-        return AsyncScope.start(acquireAsync(name, options), work);
+        return AsyncScope.start(locks.acquire(Locks.checkNames(List.of(name)), options, null).future(), work);
     }
 
     /** Returns a reentrant {@link java.util.concurrent.locks.Lock} for a name. It makes no request. */
@@ -158,13 +158,22 @@ public final class LatchkeyClient implements AutoCloseable {
      */
     public <T, E extends Exception> T lead(String election, String value, Duration ttl, LeaderTask<T, E> task)
             throws E, InterruptedException {
-        return new Election(transport, sessions, election).lead(
-                Json.checkText(value, "value"), LockOptions.positive(ttl, "ttl"), Objects.requireNonNull(task, "task"));
+        Objects.requireNonNull(task, "task");
+        return new Election(transport, sessions, election).<T, E>lead(Json.checkText(value, "value"),
+                LockOptions.positive(ttl, "ttl"), term -> {
+                    term.interruptOnLoss();
+                    return task.run(term);
+                });
     }
 
-    /** Campaigns as {@link #lead} does, but in the background. It returns at once. */
+    /**
+     * Campaigns as {@link #lead} does, but in the background. It returns at once.
+     *
+     * <p>Without a callback, the client cannot see when the leader's work ends. So {@link #close} leaves the lease to
+     * expire, and only {@link Candidate#close} and {@link Candidate#stepDown} resign.
+     */
     public Candidate elect(String election, String value, Duration ttl) {
-        return elect(election, value, ttl, token -> { });
+        return candidate(election, value, ttl, null);
     }
 
     /**
@@ -172,14 +181,10 @@ public final class LatchkeyClient implements AutoCloseable {
      *
      * @param onChange alternately gets a term's fencing token and, after that term, an empty value. It runs on another
      *     thread, one call at a time, and may block, throw or use the candidate. The candidate resigns only after
-     *     both calls of a term have returned, but waits for at most {@code ttl}.
+     *     both calls of a term have returned, and renews its lease until then.
      */
     public Candidate elect(String election, String value, Duration ttl, Consumer<OptionalLong> onChange) {
-        Election helper = new Election(transport, sessions, election);
-        Json.checkText(value, "value");
-        long nanos = LockOptions.positive(ttl, "ttl");
-        return new Candidate(election, task -> helper.lead(value, nanos, task), sessions.closing,
-                Objects.requireNonNull(onChange, "onChange")).start();
+        return candidate(election, value, ttl, Objects.requireNonNull(onChange, "onChange"));
     }
 
     /** Returns the leader of an election, if there is one. The result can be outdated when it arrives. */
@@ -199,16 +204,31 @@ public final class LatchkeyClient implements AutoCloseable {
     }
 
     /**
-     * Fails the calls in progress, stops the leaders' tasks and releases all locks. Their holders see a loss.
-     * It waits for at most the request timeout, and on an old cluster first for each {@link LockOptions#holdAtLeast}.
-     * It works on an interrupted thread, and is idempotent.
+     * Fails the calls in progress, and tells every holder to stop, as after a loss. The reason is
+     * {@link LockLostException.Reason#CLOSED}. The call works on an interrupted thread, and is idempotent.
      *
-     * <p>A leader resigns only after its task or callback has returned, and this call also waits for that, for at most
-     * one TTL of the election. If that task or callback is the caller, the resignation follows in the background.
+     * <p>The client sees the end of three kinds of work: the stage of {@code withLockAsync}, the task of {@code lead}
+     * and the callbacks of {@code elect}. It renews their leases until they end, and then releases them. This call
+     * waits for that, unless the caller is itself inside such a function, task or callback. It does not wait for one
+     * that has called {@code System.exit}, whose lease is left to expire.
+     *
+     * <p>The lease of any other grant is left to expire, because its work may still run. Closing that grant, or
+     * unlocking its {@link FencedLock}, releases it sooner.
+     *
+     * <p>The call waits for releases for at most the request timeout, and on an old cluster first for each
+     * {@link LockOptions#holdAtLeast}.
+     *
+     * @throws LatchkeyException if some work has not ended after the longest TTL of the work that the call waits for.
+     *     The client keeps renewing that lease, and releases it when the work ends.
      */
     @Override
     public void close() {
         sessions.close();
+    }
+
+    private Candidate candidate(String election, String value, Duration ttl, Consumer<OptionalLong> onChange) {
+        return new Candidate(new Election(transport, sessions, election), Json.checkText(value, "value"),
+                LockOptions.positive(ttl, "ttl"), onChange).start();
     }
 
     /** The settings of a client. */

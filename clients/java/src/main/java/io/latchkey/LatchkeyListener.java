@@ -19,11 +19,14 @@ public interface LatchkeyListener {
     default void acquireFailed(String name, Duration waited, Optional<Throwable> cause) {
     }
 
-    /** The grant or its client was closed. */
+    /** The grant was closed, or the work of {@code withLockAsync} or of a leader has ended. */
     default void released(String name, Duration held) {
     }
 
-    /** A lock was lost, or reached its {@linkplain LockOptions#holdAtMost longest hold}. */
+    /**
+     * A lock was lost, reached its {@linkplain LockOptions#holdAtMost longest hold}, or was left to expire by
+     * {@link LatchkeyClient#close}.
+     */
     default void lost(String name, Duration held, LockLostException cause) {
     }
 

@@ -17,8 +17,10 @@ public final class LockLostException extends LatchkeyException {
         TAKEN,
         /** {@link LockOptions#holdAtMost} elapsed. */
         HOLD_LIMIT,
-        /** This process gave up the lock, for example by closing the client. */
-        RELEASED
+        /** This process gave up the lock, for example by closing the grant or stepping down. */
+        RELEASED,
+        /** The client was closed, which tells every holder to stop. */
+        CLOSED
     }
 
     LockLostException(String message, String code, Reason reason) {

@@ -63,8 +63,9 @@ final class Renewer {
     }
 
     /** Returns the error for a lease that has run out. */
-    LockLostException expired() {
-        return session.lost(Reason.EXPIRED, "its lease was not renewed in time" + lastFailure);
+    Supplier<LatchkeyException> expired() {
+        String detail = "its lease was not renewed in time" + lastFailure;
+        return () -> session.lost(Reason.EXPIRED, detail);
     }
 
     /** Makes the lease a holder's. If its renewals are overdue, it first waits for one. */
@@ -104,7 +105,7 @@ final class Renewer {
                     denied.remove(request);
                     extend();
                 } else {
-                    session.lose(session.lost(Reason.TAKEN, Session.TAKEN));
+                    session.end(() -> session.lost(Reason.TAKEN, Session.TAKEN));
                 }
                 if (!ended.fired()) {
                     monitor(request, held, started + Pacing.earlier(interval) - Clock.now());
@@ -137,7 +138,7 @@ final class Renewer {
         Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));
         transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
             if (response.gone()) {
-                session.lose(session.lost(response, Session.TAKEN));
+                session.end(() -> session.lost(response, Session.TAKEN));
                 return;
             }
             response.require();
@@ -179,7 +180,7 @@ final class Renewer {
     /** Ends the session unless it is a holder's, and reports whether it has ended. */
     synchronized boolean failWaiter(Supplier<LatchkeyException> cause) {
         if (!granted) {
-            ended.fire(cause);
+            session.end(cause);
         }
         return ended.fired();
     }

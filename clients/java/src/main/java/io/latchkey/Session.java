@@ -27,26 +27,31 @@ final class Session {
     final String subject;
     final long ttl;
     final Renewer renewer;
+    final Transport transport;
+    /** Fires when the holder has to stop, and at the latest when renewals stop. Its listeners must not block. */
+    final Signal stopping = new Signal();
     /** Fires when renewals stop. Its listeners must not block. */
     final Signal ended = new Signal();
-    /** Fires when the client starts to close, before the lease is revoked. */
-    final Signal evicted = new Signal();
+    /** Fires when the longest hold has elapsed, even if the holder was told to stop earlier. */
+    final Signal limitReached = new Signal();
     /** Fires at the first call of {@link #close()}. */
     final Signal closing = new Signal();
-    /** Fires when the revocation has succeeded or was given up. */
+    /** Fires when the revocation has succeeded or was given up, or an unrevoked lease has expired. */
     final Signal closed = new Signal();
 
-    private final Transport transport;
     private final List<String> names;
     /** The cause of {@link #ended} after a release. */
     private final Supplier<LatchkeyException> released = () -> lost(Reason.RELEASED, "it was released");
+    /** Fires with a loss or with {@link #released}, whichever comes first. */
+    private final Signal outcome = new Signal();
     /** A minimum hold applies only if the application has received the grant. */
     private volatile boolean received;
     /** Whether the server may have started a minimum, even if no grant has arrived. It is used on the loop. */
     private boolean mayHaveMinimum;
-    /** If set, it returns the thread that runs a leader's work, or null. The lease must outlast that work. */
-    private volatile Supplier<Thread> worker;
-
+    /** Null unless the application has received the grant in a block. */
+    private volatile Block block;
+    /** Whether the client has started to close. */
+    private volatile boolean evicted;
     /** The ends of the shortest hold, unless the server keeps that, and of the longest. */
     private volatile long keepUntil;
     private volatile long giveUpAt = Long.MAX_VALUE;
@@ -59,6 +64,7 @@ final class Session {
         id = opened.require().path("session_id").asText();
         ttl = Math.min(TimeUnit.MILLISECONDS.toNanos(opened.body().path("ttl_ms").asLong()), Clock.FOREVER);
         renewer = new Renewer(this, transport, opened.sent());
+        outcome.add(() -> stopping.fire(outcome::exception));
     }
 
     long lease() {
@@ -78,7 +84,7 @@ final class Session {
     /** Turns a waiter into a holder. If its renewals are overdue, it first waits for one. */
     CompletableFuture<Void> hold(LockOptions.Bounds bounds, long requested) {
         return renewer.awaitRenewal(Clock.now()).thenRun(() -> {
-            if (evicted.fired()) {
+            if (evicted) {
                 throw LatchkeyException.closed();
             }
             checkExpiry();
@@ -87,8 +93,8 @@ final class Session {
             keepUntil = since + bounds.least();
             giveUpAt = since + bounds.most();
             report((listener, name) -> listener.acquired(name, Duration.ofNanos(since - requested)));
-            ended.add(() -> reportEnd(Duration.ofNanos(Clock.now() - since)));
-            expire();
+            outcome.add(() -> reportEnd(Duration.ofNanos(Clock.now() - since)));
+            checkClock();
         });
     }
 
@@ -96,17 +102,44 @@ final class Session {
         mayHaveMinimum = may;
     }
 
-    void receive() {
-        received = true;
+    /** Passes the grant to a block, or with null to other code. If it is already lost, this releases it and throws. */
+    void receive(Block receiver) {
+        checkExpiry();
+        synchronized (this) { // an eviction finds either a holder, or a grant that the application never gets
+            if (!evicted && stopCause() == null) {
+                block = receiver;
+                received = true;
+                return;
+            }
+        }
+        abandon();
+        throw evicted ? LatchkeyException.closed() : stopCause();
     }
 
-    void outlast(Supplier<Thread> thread) {
-        worker = thread;
+    /** Returns the block that holds the grant, or null. */
+    Block block() {
+        return block;
     }
 
-    /** Waits until an evicted leader's work has stopped. It returns false if that work waits for the caller. */
-    boolean awaitWork() {
-        return worker == null || Resignation.await(closing, () -> worker.get());
+    boolean isEvicted() {
+        return evicted;
+    }
+
+    /** Tells the holder to stop, and leaves the renewals running. */
+    void stop(Reason reason, String detail) {
+        stopping.fire(() -> lost(reason, detail));
+    }
+
+    /** Returns why the holder has to stop, or null. A loss replaces an earlier request to stop. */
+    LatchkeyException stopCause() {
+        if (stopping.fired() && !wasLost()) {
+            return stopping.exception();
+        }
+        return outcome.fired() ? outcome.exception() : null;
+    }
+
+    boolean wasLost() {
+        return outcome.fired() && !outcome.firedWith(released);
     }
 
     LockLostException lost(Reason reason, String detail) {
@@ -121,17 +154,16 @@ final class Session {
     /** Ends the session if its time has run out. A process that was paused calls this before any timer does. */
     boolean checkExpiry() {
         if (remaining() == 0 && !ended.fired()) {
-            lose(renewer.expiry() >= giveUpAt ? lost(Reason.HOLD_LIMIT, "holdAtMost elapsed") : renewer.expired());
+            end(renewer.expiry() >= giveUpAt ? () -> lost(Reason.HOLD_LIMIT, "holdAtMost elapsed") : renewer.expired());
         }
         return ended.fired();
     }
 
-    /** Stops the renewals. The lease is not revoked before the holder has had time to stop. */
-    void lose(LockLostException cause) {
-        ended.fire(() -> LockLostException.from(cause));
-        if (!closing.fired()) {
-            Future<?> timer = Threads.onTimer(ttl, () -> closed.fire(released));
-            closed.add(() -> timer.cancel(false));
+    /** Stops the renewals, without revoking the lease. */
+    void end(Supplier<LatchkeyException> cause) {
+        outcome.fire(cause);
+        if (ended.fire(cause)) {
+            closing.unlessWithin(ttl, () -> closed.fire(released));
         }
     }
 
@@ -140,21 +172,15 @@ final class Session {
         if (!closing.fire(released)) {
             return;
         }
-        long remainder = keepUntil - Clock.now();
-        if (remainder > 0 && received) {
-            giveUpAt = Long.MAX_VALUE; // equal bounds must not turn the release into a loss
-            Future<?> timer = Threads.onTimer(remainder, () -> ended.fire(released));
-            ended.add(() -> timer.cancel(false));
-        } else {
-            ended.fire(released);
-        }
+        giveUpAt = Long.MAX_VALUE; // equal bounds must not turn the release into a loss
+        endAfterShortestHold(released);
         ended.add(() -> Loop.execute(this::revoke));
     }
 
     /** Like close, but ignores the shortest hold, because the application has not received the grant. */
     void abandon() {
         received = false;
-        ended.fire(released);
+        end(released);
         close();
     }
 
@@ -183,37 +209,59 @@ final class Session {
         ended.await(keepUntil);
     }
 
-    /** Closes the session because its client closes. A leader closes it itself, after its task has returned. */
+    /** Tells the holder that the client closes. Only a lock that the application has not received is released. */
     void evict() {
-        evicted.fire(() -> lost(Reason.RELEASED, "the client was closed"));
-        if (worker == null) {
+        synchronized (this) {
+            evicted = true;
+        }
+        Supplier<LatchkeyException> cause = () -> lost(Reason.CLOSED, "the client was closed");
+        if (!received) {
             renewer.failWaiter(LatchkeyException::closed);
-            close();
+            abandon();
+        } else if (block != null) {
+            stopping.fire(cause);
+        } else if (!closing.fired()) {
+            outcome.fire(cause);
+            endAfterShortestHold(cause);
+        }
+    }
+
+    private void endAfterShortestHold(Supplier<LatchkeyException> cause) {
+        long remainder = keepUntil - Clock.now();
+        if (remainder > 0 && received) {
+            ended.unlessWithin(remainder, () -> end(cause));
         } else {
-            Resignation.limit(this);
+            end(cause);
         }
     }
 
     private void revoke() {
+        if (transport.closed.fired()) {
+            return; // the transport outlasts every lease
+        }
         List<Request> lifts = received || !mayHaveMinimum ? List.of()
                 : names.stream().map(this::keyUnder).map(Request::liftMinimum).toList();
         new Revocation(transport, id, subject, lifts, Clock.now() + Math.max(ttl, transport.timeout))
                 .run().thenRun(() -> closed.fire(released));
     }
 
-    private void expire() {
+    private void checkClock() {
         LeakWatch.report();
-        if (!checkExpiry()) {
+        long untilLimit = giveUpAt - Clock.now();
+        long untilDue = checkExpiry() ? untilLimit : remaining();
+        if (untilLimit <= 0) {
+            limitReached.fire(released);
+        } else if (!closed.fired()) {
             // All sessions share one wake-up.
-            Threads.onTimer(Math.min(remaining(), CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL), this::expire);
+            Threads.onTimer(Math.min(untilDue, CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL), this::checkClock);
         }
     }
 
     private void reportEnd(Duration held) {
-        if (ended.firedWith(released)) {
+        if (outcome.firedWith(released)) {
             report((listener, name) -> listener.released(name, held));
         } else {
-            report((listener, name) -> listener.lost(name, held, LockLostException.from(ended.exception())));
+            report((listener, name) -> listener.lost(name, held, LockLostException.from(outcome.exception())));
         }
     }
 

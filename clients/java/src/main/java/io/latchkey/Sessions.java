@@ -33,8 +33,8 @@ final class Sessions {
     }
 
     /**
-     * Closes all sessions, and then the transport. It waits for the shortest holds and the leaders' work, and then for
-     * at most the request timeout. If a leader's work waits for the caller, the close finishes in the background.
+     * Tells all holders to stop, and waits for the blocks, the shortest holds and the releases. The wait has no effect
+     * on any lock. The transport closes after the last session, which can be later.
      */
     void close() {
         closing.fire(LatchkeyException::closed);
@@ -43,29 +43,43 @@ final class Sessions {
             all = List.copyOf(open);
         }
         all.forEach(Session::evict);
-        all.forEach(Session::awaitShortestHold);
-        finishClose(all);
+        closeTransportIfUnused();
+        List<Block> running = Block.surroundsCaller(transport) ? List.of() : awaitBlocks(all);
+        awaitReleases(all);
+        transport.settle();
+        if (!running.isEmpty()) {
+            throw running.get(0).stillRunning();
+        }
     }
 
-    private void finishClose(List<Session> all) {
-        List<Session> stopped = new ArrayList<>();
-        List<Session> working = new ArrayList<>();
-        for (Session session : all) {
-            (session.awaitWork() ? stopped : working).add(session);
+    /** Returns the blocks that still run after their longest TTL. They may be waiting for the caller. */
+    private static List<Block> awaitBlocks(List<Session> all) {
+        List<Session> held = all.stream().filter(session -> session.block() != null).toList();
+        long deadline = Clock.now() + held.stream().mapToLong(session -> session.ttl).max().orElse(0);
+        List<Block> running = new ArrayList<>();
+        for (Session session : held) {
+            if (!session.block().await(session.closing, deadline)) {
+                running.add(session.block());
+            }
         }
+        return running;
+    }
+
+    private void awaitReleases(List<Session> all) {
+        all.stream().filter(session -> session.block() == null || session.closing.fired())
+                .forEach(Session::awaitShortestHold);
         long deadline = Clock.now() + transport.timeout;
-        for (Session session : stopped) {
-            session.closed.await(deadline);
-            session.ended.fire(LatchkeyException::closed); // no renewal may outlast the transport
-        }
-        if (working.isEmpty()) {
-            transport.close();
-        } else {
-            working.get(0).closing.add(() -> Threads.CALLBACKS.execute(() -> finishClose(working)));
-        }
+        all.stream().filter(session -> session.closing.fired()).forEach(session -> session.closed.await(deadline));
     }
 
     private synchronized void remove(Session session) {
         open.remove(session);
+        closeTransportIfUnused();
+    }
+
+    private synchronized void closeTransportIfUnused() {
+        if (closing.fired() && open.isEmpty()) {
+            transport.close();
+        }
     }
 }

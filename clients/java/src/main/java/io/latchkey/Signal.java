@@ -4,6 +4,7 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Future;
 import java.util.function.Supplier;
 
 /** A cancellation that happens at most once, with the exception for the operations that it ends. */
@@ -54,6 +55,20 @@ final class Signal {
             }
         }
         listener.run();
+    }
+
+    /** Runs a task on the timer after a delay in nanoseconds, unless the signal fires first. */
+    void unlessWithin(long delay, Runnable task) {
+        if (!fired()) {
+            Future<?> timer = Threads.onTimer(delay, task);
+            add(() -> timer.cancel(false));
+        }
+    }
+
+    void await() throws InterruptedException {
+        CountDownLatch latch = new CountDownLatch(1);
+        add(latch::countDown);
+        latch.await();
     }
 
     /** Waits for the signal until a deadline. An interrupt does not end the wait, and stays pending. */

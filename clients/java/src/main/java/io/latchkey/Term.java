@@ -1,65 +1,54 @@
 package io.latchkey;
 
+import io.latchkey.LockLostException.Reason;
 import java.lang.System.Logger.Level;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.TimeUnit;
+import java.util.Optional;
 
 /**
  * One run of a leader's task. The task has a thread of its own, so that the interrupt for a loss cannot be confused
  * with an interrupt of the caller.
  */
 final class Term<T, E extends Exception> {
-    private static final long EXIT_POLL = 100 * Clock.MILLISECOND;
-
     private final Session session;
     private final Grant grant;
+    private final Block block;
     private final LeaderTask<T, E> task;
-    /** Opens when the task has returned or has been told to stop. */
-    private final CountDownLatch ending = new CountDownLatch(1);
     /** Publishes the fields below. */
-    private final CountDownLatch returned = new CountDownLatch(1);
+    private final Signal returned = new Signal();
     private T value;
     private Throwable failure;
     private boolean completed;
 
-    Term(Session session, Grant grant, LeaderTask<T, E> task) {
-        this.session = session;
+    Term(Grant grant, Block block, LeaderTask<T, E> task) {
+        session = grant.session;
         this.grant = grant;
+        this.block = block;
         this.task = task;
     }
 
-    /** Runs the task until it returns, even after an interrupt. Returns {@link #completed}. */
+    /**
+     * Runs the task until it returns, even after an interrupt, and then resigns.
+     *
+     * @return whether the task ended by itself while it led, or threw an Error
+     */
     boolean run(String threadName) throws InterruptedException {
-        Thread thread = new Thread(this::work, threadName);
-        session.outlast(() -> thread);
         try {
-            thread.start();
+            new Thread(this::work, threadName).start();
         } catch (OutOfMemoryError e) { // the process is at its thread limit, so another candidate should lead
             Threads.log(Level.WARNING, "cannot start " + threadName + "; campaigning again: " + e, null);
+            session.closeAndWait(Session.CLEANUP_WAIT);
             return false;
         }
-        session.ended.add(ending::countDown);
-        session.evicted.add(ending::countDown);
         try {
-            ending.await();
-            while (!returned.await(EXIT_POLL, TimeUnit.NANOSECONDS)) {
-                if (Threads.exits(thread)) {
-                    throw new LatchkeyException("the leader's task called System.exit");
-                }
-            }
+            session.stopping.await(); // the resignation fires it too
         } catch (InterruptedException e) {
-            grant.state.cancel("the thread that called lead was interrupted");
-            do {
-                Threads.awaitUninterruptibly(returned, Clock.now() + EXIT_POLL);
-            } while (returned.getCount() > 0 && !Threads.exits(thread));
-            session.closeAndWait(Clock.FOREVER);
+            session.stop(Reason.RELEASED, "the thread that called lead was interrupted");
+            awaitResignation();
             throw e;
         }
-        return completed;
-    }
-
-    /** Reports whether the task ended by itself while it led, or threw an Error. */
-    boolean completed() {
+        if (!awaitResignation()) {
+            throw new LatchkeyException("the leader's task called System.exit");
+        }
         return completed;
     }
 
@@ -74,24 +63,43 @@ final class Term<T, E extends Exception> {
         return value;
     }
 
-    private void work() {
-        try {
-            grant.interruptOnLoss();
-            grant.check();
-            value = task.run(grant);
-        } catch (Throwable e) {
-            failure = e;
+    /** Returns the loss that has ended the term, if it was more than a request to stop. */
+    Optional<LatchkeyException> loss() {
+        return session.wasLost() ? Optional.of(session.stopCause()) : Optional.empty();
+    }
+
+    /** Returns false if the task never returns, because it has called System.exit. */
+    private boolean awaitResignation() {
+        block.await(returned, Long.MAX_VALUE);
+        if (!returned.fired()) {
+            return false;
         }
+        session.closeAndWait(session.wasLost() ? Session.CLEANUP_WAIT : Clock.FOREVER);
+        return true;
+    }
+
+    private void work() {
+        value = block.call(this::runTask);
         try {
-            completed = failure instanceof Error || !grant.state.wasLost();
+            completed = failure instanceof Error || grant.state.loss() == null;
             if (!completed && failure != null) {
                 boolean expected = failure instanceof InterruptedException || failure instanceof LockLostException;
                 Threads.log(expected ? Level.DEBUG : Level.WARNING, "a leader's task failed after its term ended",
                         failure);
             }
         } finally {
-            returned.countDown();
-            ending.countDown();
+            session.close();
+            returned.fire(LatchkeyException::cancelled);
+        }
+    }
+
+    private T runTask() {
+        try {
+            grant.check();
+            return task.run(grant);
+        } catch (Throwable e) {
+            failure = e;
+            return null;
         }
     }
 }

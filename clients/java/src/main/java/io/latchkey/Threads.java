@@ -8,7 +8,6 @@ import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.stream.Stream;
 
 /**
  * The daemon threads that all clients share. They start with the first client, so that no lock depends on a thread that
@@ -107,11 +106,6 @@ final class Threads {
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
-    }
-
-    /** Reports whether a thread is in System.exit. It never returns, and waits for hooks that may wait for it. */
-    static boolean exits(Thread thread) {
-        return Stream.of(thread.getStackTrace()).anyMatch(frame -> frame.getClassName().equals("java.lang.Shutdown"));
     }
 
     static ThreadFactory daemons(String name) {

@@ -48,7 +48,6 @@ class Transport {
         Threads.retain();
         closed.add(() -> {
             Loop.execute(() -> endpoints.forEach(Endpoint::close));
-            events.flush();
             Threads.release();
         });
     }
@@ -126,6 +125,12 @@ class Transport {
     /** Sends the listener an event for each name. */
     void report(List<String> names, BiConsumer<LatchkeyListener, String> event) {
         names.forEach(name -> events.send(listener -> event.accept(listener, name)));
+    }
+
+    /** Closes the idle connections, and waits briefly for the listener. Later requests still work. */
+    void settle() {
+        Loop.execute(() -> endpoints.forEach(endpoint -> endpoint.http.closeIdle(now())));
+        events.flush();
     }
 
     /** The failure is null if the lock stayed busy. */

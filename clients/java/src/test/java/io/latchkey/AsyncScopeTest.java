@@ -15,6 +15,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
@@ -77,8 +78,9 @@ class AsyncScopeTest extends WithServer {
     void reportsALossAndAFailedAcquire() throws Exception {
         CompletableFuture<String> work = new CompletableFuture<>();
         CompletableFuture<String> result = start(work);
-        started.take();
-        client.close();
+        Grant grant = started.take();
+        Job.start(Executors.callable(client::close));
+        eventually(() -> !grant.isHeld());
         assertFalse(result.isDone());
         work.complete("done");
         assertInstanceOf(LockLostException.class, failure(result));

@@ -13,7 +13,6 @@ import java.util.OptionalLong;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
 
 class CandidateTest extends WithServer {
@@ -46,21 +45,15 @@ class CandidateTest extends WithServer {
     }
 
     @Test
-    void callbackThatBlocksAndThrowsSkipsTerms() throws Exception {
-        Semaphore hang = new Semaphore(0);
-        Candidate candidate = client.elect(name, "", SHORT_TTL, token -> {
+    void callbackThatThrowsGetsTheNextTerm() throws Exception {
+        client.elect(name, "", SHORT_TTL, token -> {
             changes.add(token.orElse(0));
-            hang.acquireUninterruptibly();
             throw new IllegalStateException("the callback throws");
         });
         long first = changes.take();
         server.forceRelease(name, first);
-        eventually(() -> candidate.token().orElse(0) > first);
-        candidate.stepDown();
-        long third = candidate.awaitLeadership();
-        assertTrue(changes.isEmpty());
-        hang.release(100);
-        assertEquals(List.of(0L, third), List.of(changes.take(), changes.take()));
+        assertEquals(0, changes.take());
+        assertTrue(changes.take() > first);
     }
 
     @Test

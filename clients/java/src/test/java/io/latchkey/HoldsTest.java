@@ -82,8 +82,8 @@ class HoldsTest extends WithServer {
         client.lead(name, "", Duration.ofMinutes(1), term -> 0);
         client.lockAll(List.of(name + "a", name + "b"), LONG);
         client.tryLock(name + "a", LONG, Duration.ZERO);
-        expect("acquired x", "released x", "acquired xa", "acquired xb", "acquire_failed xa", "released xa",
-                "released xb");
+        expect("acquired x", "released x", "acquired xa", "acquired xb", "acquire_failed xa", "lost xa closed",
+                "lost xb closed");
     }
 
     @Test

@@ -113,9 +113,10 @@ class LocksTest extends WithServer {
         Thread.currentThread().interrupt();
         client.close();
         assertTrue(Thread.interrupted());
-        assertEquals(List.of(), server.tokens(name, "holders"));
+        assertEquals(List.of(grant.token()), server.tokens(name, "holders"));
         assertEquals("the client is closed", waiter.failure(LatchkeyException.class).getMessage());
         assertTrue(assertThrows(LockLostException.class, grant::close).getMessage().contains("client was closed"));
+        assertEquals(List.of(), server.tokens(name, "holders"));
         assertThrows(LatchkeyException.class, () -> client.lock(name, LONG));
     }
 

@@ -105,7 +105,7 @@ class MinimumHoldTest extends WithServer {
         try (Link link = new Link(server.port); LatchkeyClient old = LatchkeyClient.create(link.address)) {
             link.oldServer = true;
             Grant kept = old.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofSeconds(50)));
-            old.lock(name + "other", LONG);
+            old.lock(name + "other", SHORT_TTL);
             Job<Grant> waiter = Job.start(() -> old.lock(name, HOUR));
             server.awaitWaiters(name, 1);
             Job<Object> closing = Job.start(Executors.callable(old::close));

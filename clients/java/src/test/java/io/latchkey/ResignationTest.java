@@ -3,10 +3,12 @@ package io.latchkey;
 import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
@@ -100,18 +102,29 @@ class ResignationTest extends WithServer {
     }
 
     @Test
-    void hungCallbackGetsOneTtl() throws Exception {
+    void hungCallbackKeepsLeading() throws Exception {
         Candidate candidate = client.elect(name, "", SHORT_TTL, token -> block(true));
-        expectResignationAfterOneTtl(candidate::close);
+        expectCloseToGiveUp(candidate::close);
     }
 
     @Test
-    void hungTaskGetsOneTtl() throws Exception {
+    void hungTaskKeepsLeading() throws Exception {
         Job.start(() -> client.lead(name, "", SHORT_TTL, term -> {
             block(true);
             return null;
         }));
-        expectResignationAfterOneTtl(client::close);
+        expectCloseToGiveUp(client::close);
+    }
+
+    @Test
+    void candidateWithoutACallbackResignsOnlyAtItsOwnClose() throws Exception {
+        Candidate candidate = client.elect(name, "", TTL);
+        candidate.awaitLeadership();
+        client.close();
+        assertFalse(candidate.isLeader());
+        assertFalse(rivalSucceeds(OBSERVATION));
+        candidate.close();
+        assertEquals(List.of(), server.tokens(name, "holders"));
     }
 
     @Test
@@ -151,13 +164,15 @@ class ResignationTest extends WithServer {
         eventually(() -> !server.tokens(name, "holders").contains(token));
     }
 
-    private void expectResignationAfterOneTtl(Runnable close) throws Exception {
+    private void expectCloseToGiveUp(Runnable close) throws Exception {
         calls.take();
         try (Logs logs = new Logs()) {
             long started = Clock.now();
-            close.run();
+            assertThrows(LatchkeyException.class, close::run);
             assertTrue(Clock.now() - started >= SHORT_TTL.toNanos());
-            logs.await("WARNING", name, "has not returned");
+            eventually(() -> logs.count("WARNING", name, "has not returned") >= 2);
+            assertFalse(rivalSucceeds(OBSERVATION));
+            unblock();
             assertTrue(rivalSucceeds(Server.PATIENCE));
         }
     }
@@ -165,7 +180,9 @@ class ResignationTest extends WithServer {
     /** Locks and elections share their queue. */
     private boolean rivalSucceeds(Duration wait) throws InterruptedException {
         try (LatchkeyClient rival = LatchkeyClient.create(server.address)) {
-            return rival.tryLock(name, LONG, wait).isPresent();
+            Optional<Grant> grant = rival.tryLock(name, LONG, wait);
+            grant.ifPresent(Grant::close);
+            return grant.isPresent();
         }
     }
 

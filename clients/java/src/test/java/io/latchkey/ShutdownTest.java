@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
 
@@ -27,25 +26,31 @@ class ShutdownTest extends WithServer {
     }
 
     @Test
-    void leaderThatExitsResigns() throws Exception {
-        for (String hook : List.of("close", "interrupt")) {
+    void blockThatExitsNeitherHangsNorReleases() throws Exception {
+        for (String form : List.of("close", "interrupt", "async")) {
             Jvm.run(List.of(Jvm.JAVA, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"),
-                    Exiting.class.getName(), server.address, name, hook));
-            assertEquals(Optional.empty(), client.leader(name), hook);
+                    Exiting.class.getName(), server.address, name + form, form));
+            assertEquals(1, server.tokens(name + form, "holders").size(), form);
         }
     }
 
     static final class Exiting {
-        /** Takes an endpoint, an election and the shutdown hook's action. */
+        /** Takes an endpoint, a name, and the hook's action for a leader or "async" for a holder. */
         public static void main(String[] args) throws Exception {
             LatchkeyClient client = LatchkeyClient.create(args[0]);
             Thread main = Thread.currentThread();
-            Runtime.getRuntime().addShutdownHook(new Thread(args[2].equals("close") ? client::close
+            Runtime.getRuntime().addShutdownHook(new Thread(!args[2].equals("interrupt") ? client::close
                     : new FutureTask<>(() -> {
                         main.interrupt();
                         main.join();
                         return null;
                     })));
+            if (args[2].equals("async")) {
+                client.withLockAsync(args[1], Duration.ofMinutes(2), grant -> {
+                    System.exit(0);
+                    return null;
+                }).get();
+            }
             client.lead(args[1], "", Duration.ofMinutes(2), term -> {
                 System.exit(0);
                 return null;
