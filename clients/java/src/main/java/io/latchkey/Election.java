@@ -2,7 +2,6 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import io.latchkey.LockLostException.Reason;
 import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Map;
@@ -113,7 +112,7 @@ final class Election {
         Request create = Request.create(key, value, session.lease()).asStep();
         Response created = transport.call(create, session.ended);
         if (created.gone()) {
-            throw session.lost(created, Session.TAKEN);
+            throw entryGone(session);
         }
         long token = created.require().findPath("create_revision").asLong();
         // The candidate itself, and its predecessor.
@@ -129,7 +128,7 @@ final class Election {
                     continue; // the candidate keeps its position while its lease lasts
                 }
                 if (tokenOf(read) != token) {
-                    throw session.lost(Reason.TAKEN, Session.TAKEN);
+                    throw entryGone(session);
                 }
                 if (read.path("kvs").size() == 1) {
                     break;
@@ -137,11 +136,20 @@ final class Election {
                 changes.await(keyOf(read.at("/kvs/1")), read);
             }
         }
-        session.renewer.monitor(Request.get(key), read -> tokenOf(read) == token);
+        session.renewer.monitor(name, Request.get(key), read -> tokenOf(read) == token);
         return new Call<>(sessions.closing, abort -> {
             abort.add(() -> session.renewer.failWaiter(abort::exception));
             return Grant.of(session, Map.of(name, token), LockOptions.Bounds.NONE, started);
         }).await();
+    }
+
+    private LockLostException entryGone(Session session) throws InterruptedException {
+        LockLostException cause = new Call<>(sessions.closing, abort -> {
+            abort.add(() -> session.renewer.failWaiter(abort::exception));
+            return session.renewer.explain(null, Session.TAKEN, transport.timeout);
+        }).await();
+        session.ended.check();
+        return cause;
     }
 
     private JsonNode readOldest(boolean first) throws InterruptedException {

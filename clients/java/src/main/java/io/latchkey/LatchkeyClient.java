@@ -68,7 +68,7 @@ public final class LatchkeyClient implements AutoCloseable {
 
     /**
      * Waits for up to 64 locks. They are taken in the order of their names, so two such calls cannot deadlock.
-     * The loss of one is the loss of the grant.
+     * The loss of one is the loss of the grant, but the client renews the others until the grant is closed.
      */
     public Grant lockAll(Collection<String> names, LockOptions options) throws InterruptedException {
         return locks.acquire(Locks.checkNames(names), options, Thread.currentThread()).await().receive();

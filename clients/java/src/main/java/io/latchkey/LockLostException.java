@@ -11,7 +11,7 @@ public final class LockLostException extends LatchkeyException {
 
     /** The cause of a loss. */
     public enum Reason {
-        /** The lease was not renewed in time, or the session is gone. */
+        /** The lease was not renewed in time, or it was revoked. */
         EXPIRED,
         /** The queue entry was force-released or deleted. */
         TAKEN,

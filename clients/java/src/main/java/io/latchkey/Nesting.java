@@ -14,20 +14,20 @@ final class Nesting {
     record Identity(Thread thread, String clientId) {
     }
 
-    record Held(List<String> names, LockOptions options, GrantState state) {
+    record Held(Session session, LockOptions options, GrantState state) {
     }
 
     Nesting(Transport transport) {
         this.transport = transport;
     }
 
-    void remember(Identity identity, Held entry, Session session) {
+    void remember(Identity identity, Held entry) {
         held.compute(identity, (key, present) -> {
             Set<Held> entries = present == null ? ConcurrentHashMap.newKeySet() : present;
             entries.add(entry);
             return entries;
         });
-        session.ended.add(() -> held.computeIfPresent(identity, (key, entries) -> {
+        entry.session().ended.add(() -> held.computeIfPresent(identity, (key, entries) -> {
             entries.remove(entry);
             return entries.isEmpty() ? null : entries;
         }));
@@ -79,7 +79,7 @@ final class Nesting {
 
     private List<LockOptions> own(Identity identity, String name) {
         return held.getOrDefault(identity, Set.of()).stream()
-                .filter(outer -> outer.names().contains(name) && outer.state().isLeased()).map(Held::options).toList();
+                .filter(outer -> outer.session().has(name) && outer.state().isLeased()).map(Held::options).toList();
     }
 
     private static DeadlockException deadlock(Identity identity, String name, String obstacle) {

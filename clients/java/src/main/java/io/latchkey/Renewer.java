@@ -17,6 +17,8 @@ final class Renewer {
     /** Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare. */
     private static final long MAX_RENEWAL_INTERVAL = 4 * Clock.SECOND;
     private static final long RENEWAL_POLL = 20 * Clock.MILLISECOND;
+    /** Bounds how long the search for its cause delays a holder's notice of a loss. */
+    private static final long HOLDER_PROBE = 500 * Clock.MILLISECOND;
 
     private final Session session;
     private final Transport transport;
@@ -27,7 +29,7 @@ final class Renewer {
     private final Set<Request> denied = new HashSet<>();
     /** The send time of the last renewal that the server accepted. It is used on the loop. */
     private long accepted;
-    private volatile Request renewal;
+    private volatile Renewal renewal;
     /** The suffix of an expiry's message. It is empty unless an attempt has failed since the last renewal. */
     private volatile String lastFailure = "";
 
@@ -37,6 +39,10 @@ final class Renewer {
     private boolean granted;
     private long grantedAt;
 
+    /** The name is that of the lock which the request also checks, or null. */
+    private record Renewal(Request request, String name) {
+    }
+
     /** {@code opened} is the send time of the request that opened the session. */
     Renewer(Session session, Transport transport, long opened) {
         this.session = session;
@@ -45,7 +51,7 @@ final class Renewer {
         ttl = session.ttl;
         interval = Math.min(ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL);
         renewed = opened;
-        renewal = Request.renewSession(session.id);
+        renewWith(Request.renewSession(session.id), null);
     }
 
     synchronized void start() {
@@ -82,16 +88,17 @@ final class Renewer {
         return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since));
     }
 
-    void renewWith(Request request) {
-        renewal = request;
+    /** Sets the request that renews the lease. The name is that of the lock which it also checks, or null. */
+    void renewWith(Request request, String name) {
+        renewal = new Renewal(request, name);
     }
 
-    /** Repeats a read as often as the renewal, and ends the session if the result fails the test. */
-    void monitor(Request request, Predicate<JsonNode> held) {
-        monitor(request.asStep(), held, Pacing.earlier(interval));
+    /** Repeats a read as often as the renewal, and reports the name as lost if the result fails the test. */
+    void monitor(String name, Request request, Predicate<JsonNode> held) {
+        monitor(name, request.asStep(), held, Pacing.earlier(interval));
     }
 
-    private void monitor(Request request, Predicate<JsonNode> held, long delay) {
+    private void monitor(String name, Request request, Predicate<JsonNode> held, long delay) {
         Loop.after(delay, () -> {
             long started = Clock.now();
             transport.send(request, ended, transport.timeout).thenApply(Response::require).whenComplete((body, e) -> {
@@ -105,13 +112,40 @@ final class Renewer {
                     denied.remove(request);
                     extend();
                 } else {
-                    session.end(() -> session.lost(Reason.TAKEN, Session.TAKEN));
+                    denied.remove(request);
+                    loseEntry(name, null);
+                    return;
                 }
                 if (!ended.fired()) {
-                    monitor(request, held, started + Pacing.earlier(interval) - Clock.now());
+                    monitor(name, request, held, started + Pacing.earlier(interval) - Clock.now());
                 }
             });
         });
+    }
+
+    /**
+     * Finds out why a queue entry is gone. The server reports a force-release and the end of the lease alike, so this
+     * asks for the lease. Without a response within the limit, the lease clock decides.
+     *
+     * @param code the server's error code, or null
+     * @param detail describes the loss if the lease still exists
+     */
+    CompletableFuture<LockLostException> explain(String code, String detail, long limit) {
+        if ("session_not_found".equals(code)) {
+            return CompletableFuture.completedFuture(leaseGone(code));
+        }
+        return transport.send(Request.renewSession(session.id).asStep(), ended, limit).handle((response, e) -> {
+            boolean expired = e == null ? response.gone() : remaining() == 0;
+            return expired ? leaseGone(code) : session.lost(Reason.TAKEN, detail, code);
+        });
+    }
+
+    private LockLostException leaseGone(String code) {
+        return session.lost(Reason.EXPIRED, "its lease expired or was revoked", code);
+    }
+
+    private CompletableFuture<Void> loseEntry(String name, String code) {
+        return explain(code, Session.TAKEN, HOLDER_PROBE).thenAccept(cause -> session.lose(name, cause));
     }
 
     private void scheduleRenewal(long sent) {
@@ -136,15 +170,19 @@ final class Renewer {
         }
         long started = Clock.now();
         Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));
-        transport.renew(renewal, ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
-            if (response.gone()) {
-                session.end(() -> session.lost(response, Session.TAKEN));
-                return;
+        Renewal sent = renewal;
+        transport.renew(sent.request(), ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
+            if (!response.gone()) {
+                response.require();
+                accepted = response.sent();
+                extend();
+                scheduleRenewal(response.sent());
+            } else if (sent.name() == null) {
+                session.end(() -> leaseGone(response.code()));
+            } else {
+                renewWith(Request.renewSession(session.id), null); // for the session's other locks
+                loseEntry(sent.name(), response.code()).thenRun(this::renew);
             }
-            response.require();
-            accepted = response.sent();
-            extend();
-            scheduleRenewal(response.sent());
         }).whenComplete((unused, e) -> {
             overdue.cancel(false);
             if (e != null && !ended.fired()) {

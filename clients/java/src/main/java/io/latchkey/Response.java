@@ -57,10 +57,6 @@ record Response(int status, JsonNode body, long sent) {
         return status == 403 && !denied() || message().equals("etcdserver: requested lease not found");
     }
 
-    boolean sessionGone() {
-        return "session_not_found".equals(code()) || message().equals("etcdserver: requested lease not found");
-    }
-
     /** Returns the body of a success, and throws otherwise. */
     JsonNode require() {
         if (status == 200) {

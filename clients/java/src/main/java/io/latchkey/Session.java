@@ -3,7 +3,9 @@ package io.latchkey;
 import io.latchkey.LockLostException.Reason;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BiConsumer;
@@ -16,7 +18,7 @@ import java.util.function.Supplier;
  * so none can take a lock again.
  */
 final class Session {
-    static final String TAKEN = "it was force-released, or its lease ended";
+    static final String TAKEN = "it was force-released or deleted";
     /** How long a failed acquire waits for its removal from the queue, which then continues in the background. */
     static final long CLEANUP_WAIT = 250 * Clock.MILLISECOND;
 
@@ -40,6 +42,8 @@ final class Session {
     final Signal closed = new Signal();
 
     private final List<String> names;
+    /** The names whose queue entries are known to be gone. */
+    private final Set<String> taken = ConcurrentHashMap.newKeySet();
     /** The cause of {@link #ended} after a release. */
     private final Supplier<LatchkeyException> released = () -> lost(Reason.RELEASED, "it was released");
     /** Fires with a loss or with {@link #released}, whichever comes first. */
@@ -143,12 +147,11 @@ final class Session {
     }
 
     LockLostException lost(Reason reason, String detail) {
-        return new LockLostException(subject + " is not held: " + detail, null, reason);
+        return lost(reason, detail, null);
     }
 
-    LockLostException lost(Response gone, String detail) {
-        return new LockLostException(subject + " is not held: " + detail, gone.code(),
-                gone.sessionGone() ? Reason.EXPIRED : Reason.TAKEN);
+    LockLostException lost(Reason reason, String detail, String code) {
+        return new LockLostException(subject + " is not held: " + detail, code, reason);
     }
 
     /** Ends the session if its time has run out. A process that was paused calls this before any timer does. */
@@ -157,6 +160,25 @@ final class Session {
             end(renewer.expiry() >= giveUpAt ? () -> lost(Reason.HOLD_LIMIT, "holdAtMost elapsed") : renewer.expired());
         }
         return ended.fired();
+    }
+
+    /** Reports whether the session has a queue entry for a name, as far as the client knows. */
+    boolean has(String name) {
+        return names.contains(name) && !taken.contains(name);
+    }
+
+    /** Reports that one queue entry is gone. The holder may still use the others, so their renewals continue. */
+    void lose(String name, LockLostException cause) {
+        if (checkExpiry()) {
+            return;
+        }
+        taken.add(name);
+        Supplier<LatchkeyException> loss = () -> LockLostException.from(cause);
+        if (cause.reason() == Reason.TAKEN && taken.size() < names.size()) {
+            outcome.fire(loss);
+        } else {
+            end(loss);
+        }
     }
 
     /** Stops the renewals, without revoking the lease. */

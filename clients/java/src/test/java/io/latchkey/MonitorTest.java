@@ -34,7 +34,7 @@ class MonitorTest {
                     abort -> new Sessions(transport).open(List.of("a"), "the lock", TTL, abort)).await();
             long firstExpiry = Clock.now() + TTL;
             transport.closed.add(() -> session.ended.fire(LatchkeyException::closed));
-            session.renewer.monitor(Request.validate("a", 1), result -> true);
+            session.renewer.monitor("a", Request.validate("a", 1), result -> true);
             new Call<>(transport.closed, abort -> session.hold(LockOptions.Bounds.NONE, 0)).await();
             Server.eventually(() -> Clock.now() + session.remaining() > firstExpiry);
             assertFalse(session.checkExpiry());

@@ -110,6 +110,12 @@ final class Server implements AutoCloseable {
         post("/api/v1/locks/force-release", "{'lock_key':'%s','fencing_token':%s}", name, fencingToken);
     }
 
+    /** Revokes the lease of a lock's first holder or waiter. */
+    void revokeLease(String name, String role) throws Exception {
+        String session = send(request("/api/v1/locks/" + name)).path(role).findValue("session_id").asText();
+        post("/v3/lease/revoke", "{'ID':'%s'}", Long.parseUnsignedLong(session, 16));
+    }
+
     @Override
     public void close() {
         process.destroyForcibly();
