@@ -21,6 +21,8 @@ abstract class Attempts {
     /** The retry that {@link #backOff} has planned. Any new attempt replaces it. */
     long retryAt = NEVER;
     int retryTarget;
+    /** The time for which the previous step has set the timer. */
+    long dueAt = NEVER;
 
     private final Signal abort;
     private final CompletableFuture<Response> result = new CompletableFuture<>();
@@ -169,9 +171,9 @@ abstract class Attempts {
         }
         try {
             abort.check();
-            long next = step(done, transport.now());
+            dueAt = step(done, transport.now());
             if (!result.isDone()) {
-                timer = transport.schedule(next - transport.now(), this::wake);
+                timer = transport.schedule(dueAt - transport.now(), this::wake);
             }
         } catch (RuntimeException | Error e) {
             result.completeExceptionally(e);

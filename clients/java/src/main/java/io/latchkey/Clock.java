@@ -18,6 +18,8 @@ import java.util.function.Supplier;
 final class Clock {
     static final long MILLISECOND = 1_000_000;
     static final long SECOND = 1000 * MILLISECOND;
+    /** A timer that is this late shows that the process was paused. */
+    static final long PAUSE = SECOND;
     /** A duration that never elapses, and whose sum with a time does not overflow. */
     static final long FOREVER = Duration.ofDays(100 * 365).toNanos();
 

@@ -75,17 +75,22 @@ final class Renewer {
     }
 
     /** Makes the lease a holder's. If its renewals are overdue, it first waits for one. */
-    synchronized CompletableFuture<Void> awaitRenewal(long since) {
+    CompletableFuture<Void> awaitRenewal(long since) {
+        return awaitRenewal(since, transport.timeout / RENEWAL_POLL);
+    }
+
+    /** Counts polls instead of time, so that a pause of the process does not use up the request timeout. */
+    private synchronized CompletableFuture<Void> awaitRenewal(long since, long polls) {
         ended.check();
         if (remaining() >= ttl / 3 * 2 || renewed >= since && remaining() > 0) {
             granted = true;
             grantedAt = since;
             return CompletableFuture.completedFuture(null);
         }
-        if (Clock.now() - since > transport.timeout) {
+        if (polls < 0) {
             throw transport.unavailable(since, transport.timeout, null);
         }
-        return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since));
+        return Loop.pause(RENEWAL_POLL).thenCompose(unused -> awaitRenewal(since, polls - 1));
     }
 
     /** Sets the request that renews the lease. The name is that of the lock which it also checks, or null. */
@@ -169,7 +174,11 @@ final class Renewer {
             return;
         }
         long started = Clock.now();
-        Future<?> overdue = Loop.after(interval, () -> reportFailure(transport.unavailable(started, interval, null)));
+        Future<?> overdue = Loop.after(interval, () -> {
+            if (Clock.now() - started < interval + Clock.PAUSE) {
+                reportFailure(transport.unavailable(started, interval, null));
+            }
+        });
         Renewal sent = renewal;
         transport.renew(sent.request(), ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
             if (!response.gone()) {
@@ -211,6 +220,10 @@ final class Renewer {
         }
     }
 
+    private synchronized boolean isGranted() {
+        return granted;
+    }
+
     synchronized boolean waits() {
         return !granted && !ended.fired();
     }
@@ -224,6 +237,9 @@ final class Renewer {
     }
 
     private void failed(LatchkeyException cause) {
+        if (isGranted() && session.checkExpiry()) {
+            return; // a failure after a pause did not cause the expiry
+        }
         lastFailure = "; last failure: " + cause.getMessage();
         reportFailure(cause);
     }

@@ -17,12 +17,15 @@ final class Retry extends Attempts {
 
     private final Request request;
     private final Window.Slot slot;
-    private final long deadline;
+    private final long limit;
     /** Null unless the call is a renewal. */
     private final Lease lease;
     private final Turns turns;
     private final double jitter = ThreadLocalRandom.current().nextDouble(1, 1.25);
     private CompletableFuture<Void> settled;
+    private long deadline;
+    /** Whether the limit has restarted after a pause of the process. */
+    private boolean resumed;
     private long enterAt;
     private long silentAt;
     private long pacedAt;
@@ -36,6 +39,7 @@ final class Retry extends Attempts {
         super(transport, abort);
         this.request = request;
         this.lease = lease;
+        this.limit = limit;
         deadline = began + limit;
         slot = (lease == null ? transport.calls : transport.renewals).new Slot(request.rank(), this::wake);
         turns = lease == null ? Turns.none() : new Turns(began, lease.ttl());
@@ -61,9 +65,7 @@ final class Retry extends Attempts {
                 backOff(done, now);
             }
         }
-        if (now >= deadline) {
-            throw transport.unavailable(began, deadline - began, lastCode);
-        }
+        checkDeadline(now);
         updateSlot(now);
         return Math.min(slot.state == Window.State.ADMITTED ? withSlot(now) : withoutSlot(now), deadline);
     }
@@ -100,6 +102,18 @@ final class Retry extends Attempts {
         send(target, pooled);
         slot.since = newest.started;
         wake();
+    }
+
+    /** The endpoints had no chance while the process was paused, so the limit then restarts, once. */
+    private void checkDeadline(long now) {
+        if (now < deadline) {
+            return;
+        }
+        if (resumed || now - Clock.PAUSE < dueAt) {
+            throw transport.unavailable(began, limit, lastCode);
+        }
+        resumed = true;
+        deadline = now + limit;
     }
 
     private void updateSlot(long now) {

@@ -40,6 +40,17 @@ class PolicyTest {
     }
 
     @Test
+    void pauseOfTheProcessIsNoOutage() {
+        List<CompletableFuture<Double>> calls = List.of(sim.call(target -> 2), sim.renewal(target -> 2, 10));
+        CompletableFuture<Double> unanswered = sim.call(target -> NEVER);
+        sim.sleep(FAST);
+        sim.pauseProcess(60);
+        calls.forEach(call -> assertTrue(sim.await(call) < 61));
+        assertEquals(NEVER, sim.await(unanswered));
+        assertEquals(70, sim.seconds(), 1);
+    }
+
+    @Test
     void lateResponsesCostOneProbe() {
         for (int i = 0; i < 10; i++) {
             slowest(10, () -> sim.call(target -> 2));

@@ -65,7 +65,7 @@ final class Simulation extends Transport {
         while (!result.isDone()) {
             assertTrue(order < 5_000_000, "the client spins");
             Task task = tasks.remove();
-            time = task.due();
+            time = Math.max(time, task.due());
             if (!task.handle().isCancelled()) {
                 task.action().run();
             }
@@ -77,6 +77,11 @@ final class Simulation extends Transport {
         CompletableFuture<Double> elapsed = new CompletableFuture<>();
         schedule(nanos(seconds), () -> elapsed.complete(seconds));
         await(elapsed);
+    }
+
+    /** Lets time pass without running any task. */
+    void pauseProcess(double seconds) {
+        time += nanos(seconds);
     }
 
     double seconds() {
