@@ -26,6 +26,7 @@ final class Session {
     private static final long CHECK_INTERVAL = Clock.SECOND;
 
     final String id;
+    final List<String> names;
     final String subject;
     final long ttl;
     final Renewer renewer;
@@ -41,7 +42,7 @@ final class Session {
     /** Fires when the revocation has succeeded or was given up, or an unrevoked lease has expired. */
     final Signal closed = new Signal();
 
-    private final List<String> names;
+    private final Cleanups cleanups;
     /** The names whose queue entries are known to be gone. */
     private final Set<String> taken = ConcurrentHashMap.newKeySet();
     /** The cause of {@link #ended} after a release. */
@@ -61,8 +62,9 @@ final class Session {
     private volatile long giveUpAt = Long.MAX_VALUE;
 
     /** The subject names the locks or the election in messages. */
-    Session(Transport transport, List<String> names, String subject, Response opened) {
+    Session(Transport transport, Cleanups cleanups, List<String> names, String subject, Response opened) {
         this.transport = transport;
+        this.cleanups = cleanups;
         this.subject = subject;
         this.names = names;
         id = opened.require().path("session_id").asText();
@@ -261,10 +263,9 @@ final class Session {
         if (transport.closed.fired()) {
             return; // the transport outlasts every lease
         }
-        List<Request> lifts = received || !mayHaveMinimum ? List.of()
-                : names.stream().map(this::keyUnder).map(Request::liftMinimum).toList();
-        new Revocation(transport, id, subject, lifts, Clock.now() + Math.max(ttl, transport.timeout))
-                .run().thenRun(() -> closed.fire(released));
+        CompletableFuture<Void> revoked = !received && mayHaveMinimum ? cleanups.run(this)
+                : new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout)).run();
+        revoked.thenRun(() -> closed.fire(released));
     }
 
     private void checkClock() {

@@ -10,18 +10,20 @@ import java.util.concurrent.CompletableFuture;
 final class Sessions {
     /** Fires when the client starts to close. */
     final Signal closing = new Signal();
+    final Cleanups cleanups;
 
     private final Transport transport;
     private final Set<Session> open = new HashSet<>();
 
     Sessions(Transport transport) {
         this.transport = transport;
+        cleanups = new Cleanups(transport, closing);
     }
 
     /** Opens a session on the shard of the first name. If that fails, any session that it created expires unused. */
     CompletableFuture<Session> open(List<String> names, String subject, long ttl, Signal abort) {
         return transport.send(Request.openSession(names.get(0), ttl), abort, transport.timeout).thenApply(opened -> {
-            Session session = new Session(transport, names, subject, opened);
+            Session session = new Session(transport, cleanups, names, subject, opened);
             synchronized (this) {
                 closing.check();
                 open.add(session);
@@ -47,6 +49,7 @@ final class Sessions {
         List<Block> running = Block.surroundsCaller(transport) ? List.of() : awaitBlocks(all);
         awaitReleases(all);
         transport.settle();
+        Threads.flushLog();
         if (!running.isEmpty()) {
             throw running.get(0).stillRunning();
         }
@@ -68,7 +71,8 @@ final class Sessions {
     private void awaitReleases(List<Session> all) {
         all.stream().filter(session -> session.block() == null || session.closing.fired())
                 .forEach(Session::awaitShortestHold);
-        long deadline = Clock.now() + transport.timeout;
+        // The margin lets a cleanup that gives up log its lock before the process exits.
+        long deadline = Clock.now() + transport.timeout + Session.CLEANUP_WAIT;
         all.stream().filter(session -> session.closing.fired()).forEach(session -> session.closed.await(deadline));
     }
 

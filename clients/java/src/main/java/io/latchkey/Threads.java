@@ -80,6 +80,11 @@ final class Threads {
         MESSAGES.send(logger -> logger.log(level, message, failure));
     }
 
+    /** Waits briefly until the messages so far are logged. */
+    static void flushLog() {
+        MESSAGES.flush();
+    }
+
     /** Runs a task whose failure must not end its thread. */
     static void guard(Runnable task) {
         try {
