@@ -50,7 +50,7 @@ final class LeakWatch extends PhantomReference<Grant> {
     private void warn(String problem, String remedy) {
         if (state.isLeased()) {
             Threads.log(Level.WARNING, "the grant of " + subject + " " + problem
-                    + ", so it is renewed until the client closes; " + remedy, null);
+                    + ", so the client keeps renewing it; " + remedy, null);
         }
     }
 }

@@ -90,11 +90,9 @@ final class Session {
     /** Turns a waiter into a holder. If its renewals are overdue, it first waits for one. */
     CompletableFuture<Void> hold(LockOptions.Bounds bounds, long requested) {
         return renewer.awaitRenewal(Clock.now()).thenRun(() -> {
-            if (evicted) {
-                throw LatchkeyException.closed();
+            if (checkExpiry()) {
+                throw evicted ? LatchkeyException.closed() : ended.exception();
             }
-            checkExpiry();
-            ended.check();
             long since = Clock.now();
             keepUntil = since + bounds.least();
             giveUpAt = since + bounds.most();
@@ -242,7 +240,10 @@ final class Session {
         if (!received) {
             renewer.failWaiter(LatchkeyException::closed);
             abandon();
-        } else if (block != null) {
+            return;
+        }
+        checkExpiry(); // after a pause, the close is not the cause
+        if (block != null) {
             stopping.fire(cause);
         } else if (!closing.fired()) {
             outcome.fire(cause);
