@@ -84,6 +84,8 @@ public final class Grant implements AutoCloseable {
     /**
      * Interrupts the calling thread if the grant is lost, or now if it already is. No interrupt arrives after
      * {@link #close}. If the thread closes the grant after this interrupt, that clears its interrupt flag.
+     * It can thus erase an interrupt from an executor's {@code shutdownNow}, so a worker's loop should also check
+     * {@code isShutdown}.
      */
     public void interruptOnLoss() {
         state.interruptOnLoss();

@@ -91,7 +91,11 @@ public final class LatchkeyClient implements AutoCloseable {
      *
      * <p>If the application cancels or completes the future, as {@code orTimeout} does, the waiter leaves the queue and
      * a late grant is released. A timeout of {@code get}, or the end of a derived future, has no such effect. The
-     * application must close a grant with which the future has completed.
+     * application must close a grant with which the future has completed. To give up after such a timeout, call
+     * {@code cancel(false)} and then {@code thenAccept(Grant::close)} on the future.
+     *
+     * <p>The call does not detect that it waits for another grant of the caller. A client has at most 32 requests in
+     * flight, not counting renewals and waiters. Further requests wait in the client for up to the request timeout.
      */
     public CompletableFuture<Grant> acquireAsync(String name, LockOptions options) {
         return acquireAllAsync(List.of(name), options);
@@ -154,6 +158,7 @@ public final class LatchkeyClient implements AutoCloseable {
      * @param value the text that observers see, such as this process's address
      * @param ttl how long the leadership outlives its last renewal
      * @throws InterruptedException if the calling thread is interrupted, after the task has been stopped
+     * @throws LockLostException if the client is closed, and the leadership was lost before the task returned
      * @throws LatchkeyException if the client is closed, or the server rejects the campaign
      */
     public <T, E extends Exception> T lead(String election, String value, Duration ttl, LeaderTask<T, E> task)
@@ -246,7 +251,10 @@ public final class LatchkeyClient implements AutoCloseable {
             this.endpoints = endpoints;
         }
 
-        /** Uses TLS for all endpoints. Without this, https URLs use the JVM's default context. */
+        /**
+         * Uses TLS for all endpoints. Without this, https URLs use the JVM's default context. On a small machine, the
+         * handshakes of a thousand waiters can delay renewals, so avoid the shortest TTLs there.
+         */
         public Builder tls(SSLContext context) {
             tls = Objects.requireNonNull(context, "context");
             return this;

@@ -2,7 +2,10 @@ package io.latchkey;
 
 import java.util.Optional;
 
-/** A failed call. Unless it is a subclass, the server rejected the request or the client is closed. */
+/**
+ * A failed call. Unless it is a subclass, the server rejected the request, the client is closed, or a closing call has
+ * given up its wait.
+ */
 public class LatchkeyException extends RuntimeException {
     private static final long serialVersionUID = 1L;
 

@@ -37,7 +37,6 @@ public final class FencingWorker {
         }
     }
 
-    // DocsTest checks that docs/develop/java.md shows this method.
     static void setOwner(Connection db, Grant grant, String owner) throws SQLException {
         db.setAutoCommit(false);
         try (PreparedStatement update = db.prepareStatement("UPDATE account SET owner = ? WHERE id = 7")) {
