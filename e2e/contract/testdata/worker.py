@@ -5,12 +5,14 @@ It prints one line per event, and reads one command per line.
 
 import asyncio
 import contextlib
+import gc
 import os
 import queue
 import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import latchkey
@@ -75,6 +77,7 @@ def connect() -> latchkey.Client:
         endpoints,
         credentials=read_credentials if "credentials" in options else None,
         listener=Printer() if "listener" in options else None,
+        request_timeout=seconds("wait_ms") if mode == "claim" else 10,
     )
 
 
@@ -83,8 +86,23 @@ client = connect()
 
 def close() -> None:
     leaving.set()
-    client.close()
+    with contextlib.suppress(latchkey.Error):
+        client.close()
     exits.put("close")
+
+
+def close_and_report() -> None:
+    try:
+        client.close()
+        say("closed")
+    except latchkey.Error as error:
+        say(f"close_failed {error}")
+
+
+def in_background(function: Callable[..., object], *arguments: object) -> threading.Thread:
+    thread = threading.Thread(target=function, args=arguments, daemon=True)
+    thread.start()
+    return thread
 
 
 def read_commands() -> None:
@@ -95,6 +113,8 @@ def read_commands() -> None:
             case "cancel":
                 leaving.set()
                 signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+            case "close" if mode == "work":
+                in_background(close_and_report)
             case "close":
                 close()
             case command:
@@ -111,7 +131,7 @@ def report_loss(grant: latchkey.Grant) -> None:
             grant.check()
         except latchkey.LockLost as error:
             say("lost hold_limit" if isinstance(error, latchkey.HoldLimitReached) else "lost")
-        exits.put("lost")
+    exits.put("lost")
 
 
 def lock() -> None:
@@ -134,7 +154,7 @@ def hold() -> None:
             hold_at_most=seconds("hold_at_most_ms"),
         ) as grant:
             say(f"acquired {grant.tokens[name]}")
-            threading.Thread(target=report_loss, args=(grant,), daemon=True).start()
+            in_background(report_loss, grant)
             command = exits.get()
             leaving.set()
             if command == "throw":
@@ -198,10 +218,101 @@ def schedule() -> None:
                     say(f"ran {tick} {grant.token}")
                     time.sleep(0.1)
 
-    threading.Thread(target=run, daemon=True).start()
+    in_background(run)
     exits.get()
     client.close()
     os._exit(0)
+
+
+def hold_in_form(function: Callable[[latchkey.Grant], None]) -> None:
+    """Run a function once, in the form block, grant or lead."""
+    bounds = {"ttl": float(ttl), "hold_at_most": seconds("hold_at_most_ms")}
+    with contextlib.suppress(latchkey.Error):
+        if options["form"] == "block":
+            with client.lock(name, **bounds) as grant:
+                function(grant)
+        elif options["form"] == "lead":
+            client.lead(name, function, value=identity, ttl=float(ttl))
+        else:
+            grant = client.acquire(name, **bounds)
+            try:
+                function(grant)
+            finally:
+                grant.release()
+
+
+def work() -> None:
+    def report_stop(grant: latchkey.Grant) -> None:
+        grant.wait_lost()
+        if not leaving.is_set():
+            say("stopping")
+
+    def until_release(grant: latchkey.Grant) -> None:
+        say(f"acquired {grant.token}")
+        in_background(report_stop, grant)
+        while exits.get() == "close_inside":
+            close_and_report()
+        leaving.set()
+
+    if options["form"] == "elect":
+        work_as_candidate()
+    elif options["form"] == "orphan":
+        in_background(lambda: say(f"acquired {client.acquire(name, ttl=float(ttl)).token}")).join()
+        gc.collect()
+        exits.get()
+    else:
+        hold_in_form(until_release)
+
+
+def work_as_candidate() -> None:
+    def changed(token: int | None) -> None:
+        say(f"acquired {token}" if token else "stopping")
+        if token is None:
+            leaving.wait()
+
+    def step_down() -> None:
+        with contextlib.suppress(latchkey.Error):
+            candidate.step_down()
+
+    candidate = client.elect(name, identity, ttl=float(ttl), on_change=changed)
+    while exits.get() == "step_down":
+        in_background(step_down)
+    leaving.set()
+
+
+def serve() -> None:
+    def record(line: str) -> None:
+        with open(options["journal"], "a") as journal:
+            journal.write(line + "\n")
+
+    def piece(_grant: latchkey.Grant) -> None:
+        record("begin")
+        say("working")
+        time.sleep(seconds("work_ms") or 0)
+        record("end")
+
+    def repeat() -> None:
+        while not leaving.is_set():
+            hold_in_form(piece)
+
+    signal.signal(signal.SIGTERM, lambda *_: close())
+    worker = in_background(repeat)
+    while worker.is_alive():
+        worker.join(0.1)  # a signal that another thread receives does not end this wait
+    sys.exit()
+
+
+def claim() -> None:
+    least = seconds("hold_at_least_ms")
+    while exits.get() == "try":
+        try:
+            with client.lock(name, ttl=float(ttl), timeout=0, hold_at_least=least) as grant:
+                pass
+            say(f"ran {grant.token}")
+        except latchkey.NotAcquired:
+            say("skipped")
+        except latchkey.Error as error:
+            say(f"error {type(error).__name__}: {error}")
 
 
 def fleet() -> None:
@@ -214,7 +325,7 @@ def fleet() -> None:
             own = connect()
             grant = own.acquire(f"{name}/hold-{i}", ttl=float(ttl))
             say(f"acquired {grant.token}")
-            threading.Thread(target=report_loss, args=(grant,), daemon=True).start()
+            in_background(report_loss, grant)
             due = began + period * i / clients
             while not input_ended.wait(due - time.monotonic()):
                 own.acquire(f"{name}/cycle-{i}", ttl=float(ttl)).release()
@@ -224,7 +335,7 @@ def fleet() -> None:
             say(f"error {type(error).__name__}: {error}")
 
     for i in range(clients):
-        threading.Thread(target=service, args=(i,), daemon=True).start()
+        in_background(service, i)
     input_ended.wait()
 
 
@@ -254,12 +365,13 @@ async def burst() -> None:
 
 def main() -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a parent may have ignored it
-    threading.Thread(target=read_commands, daemon=True).start()
+    in_background(read_commands)
     try:
         say("ready")
         started.wait()
         modes = {"lock": lock, "lead": lead, "elect": elect, "schedule": schedule, "fleet": fleet}
-        (modes | {"burst": lambda: asyncio.run(burst())})[mode]()
+        modes |= {"work": work, "service": serve, "claim": claim, "burst": lambda: asyncio.run(burst())}
+        modes[mode]()
     except (Thrown, KeyboardInterrupt):
         pass
     except latchkey.Error as error:
