@@ -1,6 +1,8 @@
 """Checks fencing tokens in PostgreSQL through DB-API, on the table of Go's package fencesql."""
 
+import contextlib
 import inspect
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
@@ -25,7 +27,7 @@ _IN_TRANSACTION = 2  # libpq's PQTRANS_INTRANS
 
 
 class Cursor(Protocol):
-    """A DB-API cursor with `%s` placeholders."""
+    """Any synchronous cursor of psycopg or psycopg2, or another DB-API cursor with `%s` placeholders."""
 
     def execute(self, statement: Any, parameters: Any, /) -> object: ...
 
@@ -46,12 +48,29 @@ def check_fence(cursor: Cursor, resource: str, token: int) -> None:
         raise ValueError(f"token must be from 1 to {MAX_TOKEN}, not {token}")
     if not hasattr(cursor, "fetchone") or inspect.iscoroutinefunction(cursor.execute):
         raise TypeError(f"cursor must be a synchronous DB-API cursor, not {type(cursor).__name__}")
-    _require_transaction(cursor)
-    cursor.execute(_RAISE_TOKEN, (resource, token))
-    newest = _token_of(cursor.fetchone())
+    with _plain_cursor(cursor) as plain:
+        _require_transaction(plain)
+        plain.execute(_RAISE_TOKEN, (resource, token))
+        newest = _token_of(plain.fetchone())
     if newest > token:
         message = f"stale fencing token: resource {resource!r} has seen token {newest}, got {token}"
         raise StaleToken(message, resource, token, newest)
+
+
+def _plain_cursor(cursor: Any) -> contextlib.AbstractContextManager[Any]:
+    """Open a cursor in the same transaction, without the application's placeholders and row factory.
+
+    A framework's wrapper is used as it is, because it may translate the driver's exceptions.
+    """
+    plain: contextlib.AbstractContextManager[Any] = contextlib.nullcontext(cursor)
+    if (psycopg := sys.modules.get("psycopg")) and isinstance(cursor, psycopg.Cursor):
+        # Programs choose ClientCursor for a pooler that lacks prepared statements.
+        client_side = getattr(psycopg, "ClientCursor", ())
+        kind = psycopg.ClientCursor if isinstance(cursor, client_side) else psycopg.Cursor
+        plain = kind(cursor.connection, row_factory=psycopg.rows.tuple_row)
+    elif (psycopg2 := sys.modules.get("psycopg2.extensions")) and isinstance(cursor, psycopg2.cursor):
+        plain = cursor.connection.cursor(cursor_factory=psycopg2.cursor)
+    return plain
 
 
 def _require_transaction(cursor: Cursor) -> None:
@@ -68,7 +87,7 @@ def _require_transaction(cursor: Cursor) -> None:
 
 
 def _token_of(row: Any) -> int:
-    """The cursor's row factory decides the type of the row."""
+    """A wrapped cursor's row factory decides the type of the row."""
     if isinstance(row, Mapping):
         return int(row["last_fencing_token"])
     return int(row[0] if isinstance(row, Sequence) else row)
