@@ -10,13 +10,13 @@ import sys
 import threading
 import time
 import uuid
+from unittest import mock
 
 import httpx
 import pytest
 
 import latchkey
-from latchkey import _session, _transport
-from latchkey._flag import Flag
+from latchkey import _listener, _session, _transport
 from latchkey._responses import ACQUIRE
 
 PATIENCE = 60
@@ -36,6 +36,16 @@ def run_program(program, *arguments):
     result = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
     assert (result.returncode, result.stderr) == (0, "")
     return result.stdout.splitlines()
+
+
+def await_renewals(session):
+    """Returns when a lease has been extended twice more. Use it with fast_renewals."""
+    for _ in range(2):
+        eventually(lambda until=session.lease.until: session.lease.until > until)
+
+
+def kinds(listener):
+    return [call[0] for call in listener.method_calls]
 
 
 def free_address():
@@ -243,10 +253,15 @@ def fast_renewals(monkeypatch):
 
 
 @pytest.fixture
-def short_resignations(monkeypatch):
-    """Makes a wait for a TTL of 600 s time out at once, while the lease lasts."""
-    wait = Flag.wait_async_for
-    monkeypatch.setattr(Flag, "wait_async_for", lambda flag, limit: wait(flag, 0 if limit == 600 else limit))
+def fast_checks(monkeypatch):
+    """Makes a client look at its holders every few milliseconds."""
+    monkeypatch.setattr(_session, "CHECK_INTERVAL", 0.01)
+
+
+@pytest.fixture
+def listener(monkeypatch):
+    monkeypatch.setattr(_listener, "FLUSH_TIMEOUT", PATIENCE)
+    return mock.create_autospec(latchkey.Listener, instance=True)
 
 
 @pytest.fixture

@@ -8,28 +8,29 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from unittest import mock
 
 import pytest
-from conftest import eventually, run_program
+from conftest import await_renewals, eventually, kinds, run_program
 
 import latchkey
 from latchkey import _session
 
-pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # after an interrupt
-
-
-@pytest.fixture(autouse=True)
-def fast_checks(monkeypatch):
-    monkeypatch.setattr(_session, "CHECK_INTERVAL", 0.01)
+pytestmark = [
+    pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),  # after an interrupt
+    pytest.mark.usefixtures("fast_checks"),
+]
 
 
 def locks(server, prefix):
     return server.http.get("/api/v1/locks", params={"prefix": prefix}).json()["locks"] or []
 
 
-def interrupt_everywhere(run):
-    """Calls run(n) with a KeyboardInterrupt at its nth place, until it passes. Returns the exceptions."""
+def interrupt():
+    raise KeyboardInterrupt
+
+
+def interrupt_everywhere(run, handler=interrupt):
+    """Calls run(n) with a signal handler at its nth place, while it has one. Returns the exceptions."""
     caught = []
     for place in itertools.count():
         places = itertools.count()
@@ -50,7 +51,7 @@ def interrupt_everywhere(run):
             frame.f_trace_opcodes = frame.f_code.co_name in ("block", "__enter__", "__exit__", "__aexit__")
             # An exception in another event can skip a coroutine's handlers, which no signal does.
             if event in ("line", "opcode") and next(places) == place:
-                raise KeyboardInterrupt
+                handler()
             return trace
 
         try:
@@ -90,25 +91,109 @@ def test_keyboard_interrupt_at_any_place_of_an_async_with_statement(server, name
         runner.run(client.close())
 
 
+def test_close_by_a_signal_handler_at_any_place(server, name):
+    def block(place):
+        clients[:] = [latchkey.Client(server.address)]
+        with contextlib.suppress(latchkey.Error), clients[0].lock(f"{name}-{place}", ttl=600):
+            pass
+        clients[0].close()
+
+    clients = []
+    interrupt_everywhere(block, lambda: [client.close() for client in clients])
+    eventually(lambda: not locks(server, name))
+
+
 def in_thread(function):
     thread = threading.Thread(target=function)
     thread.start()
     thread.join()
 
 
-def test_thread_that_dies_after_acquire(server, client, name, caplog):
-    in_thread(lambda: client.acquire(name, ttl=600))
-    eventually(lambda: not server.tokens(name))
-    eventually(lambda: f"releasing lock {name!r}" in caplog.text)
-
-
-def test_listener_learns_of_a_pool_that_has_shut_down(server, name):
-    listener = mock.create_autospec(latchkey.Listener, instance=True)
+def test_listener_learns_of_a_skipped_exit(server, name, listener):
     with latchkey.Client(server.address, listener=listener) as client:
+        lock = client.lock(name, ttl=600)
+        leave = lock.__exit__  # as a with statement does
+        lock.__enter__()
+        del leave
+        eventually(lambda: not server.tokens(name))
+    assert kinds(listener) == ["acquired", "abandoned", "released"]
+
+
+@pytest.mark.parametrize("end", ["pool", "task", "loop", "block object"])
+def test_lock_outlasts_its_holder(server, client, name, end, caplog, fast_renewals):
+    other = latchkey.AsyncClient(server.address)
+
+    async def acquire():
+        await other.acquire(name, ttl=600)
+        if end == "task":
+            raise KeyError
+
+    if end == "pool":
         with ThreadPoolExecutor() as pool:
             assert pool.submit(client.acquire, name, ttl=600).result().token
-        eventually(lambda: listener.released.called)
-    assert [call[0] for call in listener.method_calls] == ["acquired", "abandoned", "released"]
+    elif end == "block object":
+        client.lock(name, ttl=600).__enter__()
+    else:
+        with contextlib.suppress(KeyError):
+            asyncio.run(acquire())
+    eventually(lambda: gc.collect() >= 0 and f"{name!r} was garbage-collected" in caplog.text)
+    (session,) = client._core.sessions | other._core.sessions
+    await_renewals(session)
+    assert server.tokens(name)
+    asyncio.run(other.close())
+
+
+@pytest.mark.parametrize("collected", [False, True])
+def test_block_whose_loop_closes_is_left_to_expire(server, name, listener, collected):
+    client, loop = latchkey.AsyncClient(server.address, listener=listener), asyncio.new_event_loop()
+    entered, blocked = loop.create_future(), [asyncio.Event()]
+
+    async def work():
+        async with client.lock(name, ttl=600):
+            entered.set_result(None)
+            await blocked[0].wait()
+
+    loop.set_exception_handler(lambda *_: None)
+    loop.create_task(work())
+    loop.run_until_complete(entered)
+    loop.close()
+    if collected:
+        blocked.clear()
+        gc.collect()
+    eventually(lambda: listener.lost.called)
+    asyncio.run(client.close())
+    assert server.tokens(name)
+
+
+def test_waiter_whose_loop_closes_leaves_the_queue(server, client, name):
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(lambda *_: None)
+    with client.lock(name):
+        waiting = loop.create_task(latchkey.AsyncClient(server.address).acquire(name, ttl=600))
+        loop.run_until_complete(asyncio.to_thread(server.await_waiters, name, 1))
+        loop.close()
+        server.await_waiters(name, 0)
+    assert not waiting.done()
+
+
+def test_collected_generator_keeps_its_lock_while_it_cleans_up(server, client, name):
+    seen = []
+
+    def work():
+        with client.lock(name, ttl=600):
+            try:
+                yield
+            finally:
+                time.sleep(20 * _session.CHECK_INTERVAL)
+                seen.extend(server.tokens(name))
+
+    cycle = [work()]
+    next(cycle[0])
+    cycle.append(cycle)
+    del cycle
+    gc.collect()
+    assert eventually(lambda: seen)
+    eventually(lambda: not server.tokens(name))
 
 
 def test_collected_grant_is_logged_once(server, client, name, caplog):
@@ -118,37 +203,6 @@ def test_collected_grant_is_logged_once(server, client, name, caplog):
         eventually(lambda: f"{name!r} was garbage-collected" in caplog.text)
     assert server.tokens(name) == [token]
     assert caplog.text.count(name) == 1
-
-
-def test_asyncio_still_reports_the_exception_of_a_failed_holder(server, name, caplog):
-    async def fail(client):
-        await client.acquire(name, ttl=600)
-        raise KeyError
-
-    async def main():
-        async with latchkey.AsyncClient(server.address) as client:
-            await asyncio.wait([asyncio.create_task(fail(client))])
-            await asyncio.to_thread(eventually, lambda: gc.collect() >= 0 and not server.tokens(name))
-
-    asyncio.run(main())
-    gc.collect()
-    assert "Task exception was never retrieved" in caplog.text
-
-
-def test_task_that_fails_and_loop_that_closes(server, name):
-    client = latchkey.AsyncClient(server.address)
-
-    async def fail():
-        await client.acquire(name, ttl=600)
-        raise KeyError
-
-    async def main():
-        await asyncio.gather(fail(), return_exceptions=True)
-        await asyncio.to_thread(eventually, lambda: gc.collect() >= 0 and not server.tokens(name))
-        await client.acquire(name, ttl=600)
-
-    asyncio.run(main())
-    eventually(lambda: not server.tokens(name))
 
 
 def test_locks_in_use_stay(server, client, name):
@@ -189,6 +243,12 @@ grants = [
     asyncio.run(latchkey.AsyncClient(address).acquire(name + "-asyncio", ttl=600)),
 ]
 
+def suspended():
+    with client.lock(name + "-generator", ttl=600):
+        yield
+
+generator = suspended()
+next(generator)
 working = threading.Event()
 
 def work(name):
@@ -199,11 +259,11 @@ def work(name):
 for suffix in "-busy", "-working":
     threading.Thread(target=work, args=(name + suffix,), daemon=True).start()
 working.wait()
-while sum(bool(session.id) for session in client._core.sessions.copy()) < 3:
+while sum(bool(session.id) for session in client._core.sessions.copy()) < 4:
     time.sleep(0.01)
 """
     with client.lock(name + "-busy"):
         run_program(program, server.address, name)
-        # The daemon thread can run until the process is gone, so its lock must not be released before.
+        # Daemon threads can use any token until the process is gone, so only the waiter leaves.
         left = {lock["lock_key"]: lock["waiters"] for lock in locks(server, name)}
-        assert left == {name + "-busy": 0, name + "-working": 0}
+        assert left == {f"{name}-{one}": 0 for one in ("busy", "working", "threads", "asyncio", "generator")}

@@ -43,18 +43,17 @@ def test_closed_standby_leaves_the_queue(server, client, name):
         assert server.queue(name)["waiters"] == []
 
 
-def test_callback_blocks_and_fails(server, client, name, fast_renewals, short_resignations, caplog):
+def test_callback_blocks_and_fails(server, client, name, fast_renewals, caplog):
     changes, resume = queue.SimpleQueue(), threading.Event()
     candidate = client.elect(
         name, ttl=600, on_change=lambda token: (changes.put(token), resume.wait(), 1 / 0)
     )
     first = changes.get(timeout=PATIENCE)
     server.force_release(name, first)
-    eventually(lambda: candidate.token not in (None, first))
-    candidate.step_down()
-    third = candidate.wait_leader(PATIENCE)
+    eventually(lambda: not candidate.is_leader)
     resume.set()
-    assert [changes.get(timeout=PATIENCE) for _ in range(2)] == [None, third]
+    assert changes.get(timeout=PATIENCE) is None
+    assert changes.get(timeout=PATIENCE) > first
     assert "ZeroDivisionError" in caplog.text
 
 
@@ -119,15 +118,19 @@ def test_asyncio(server, name):
                 assert await standby.wait_leader(0.01) is None
             assert changes.get_nowait() is None
             assert await standby.wait_leader()
+            await standby.close()
         assert (server.tokens(name), asyncio.all_tasks()) == ([], {asyncio.current_task()})
 
     asyncio.run(main())
 
 
 @pytest.mark.parametrize("cancels", [True, False])
-def test_candidate_ends_with_its_event_loop(server, name, cancels):
+@pytest.mark.parametrize("on_change", [None, lambda _: None], ids=["bare", "callback"])
+def test_candidate_expires_after_its_event_loop(server, name, listener, cancels, on_change):
     async def main():
-        candidate = latchkey.AsyncClient(server.address).elect(name, ttl=600)
+        candidate = latchkey.AsyncClient(server.address, listener=listener).elect(
+            name, ttl=600, on_change=on_change
+        )
         await candidate.wait_leader()
         return candidate
 
@@ -135,5 +138,6 @@ def test_candidate_ends_with_its_event_loop(server, name, cancels):
     loop.set_exception_handler(lambda *_: None)
     candidate = (asyncio.run if cancels else loop.run_until_complete)(main())
     loop.close()
-    eventually(lambda: not server.tokens(name))
+    eventually(lambda: listener.lost.called)
     assert not candidate.is_leader
+    assert server.tokens(name)

@@ -75,7 +75,8 @@ client = latchkey.Client(address.replace("127.0.0.1", "localhost"))
 grant = client.acquire(name, ttl=600)
 if fork():
     report("parent's", lambda: client.acquire(name, timeout=0))
-    report("own", lambda: client.acquire(name + "-child", ttl=600).held)
+    with client.lock(name + "-child", ttl=600) as own:
+        report("own", lambda: own.held)
     sys.exit()
 report("parent", lambda: (client.holders(name)[0].token == grant.token, client.holders(name + "-child")))
 """
@@ -87,7 +88,9 @@ def test_used_async_client_starts_afresh_in_the_child(server, name):
 client = latchkey.AsyncClient(address)
 grant = asyncio.run(client.acquire(name, ttl=600))
 if fork():
-    report("own", lambda: asyncio.run(client.acquire(name + "-child", ttl=600)).held)
+    own = asyncio.run(client.acquire(name + "-child", ttl=600))
+    report("own", lambda: own.held)
+    asyncio.run(own.release())
     report("close", lambda: asyncio.run(client.close()))
 os._exit(0)
 """

@@ -11,10 +11,7 @@ from conftest import PATIENCE, eventually
 import latchkey
 from latchkey import _session
 
-
-@pytest.fixture(autouse=True)
-def fast_checks(monkeypatch):
-    monkeypatch.setattr(_session, "CHECK_INTERVAL", 0.01)
+pytestmark = pytest.mark.usefixtures("fast_checks")
 
 
 @pytest.fixture

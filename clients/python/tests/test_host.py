@@ -65,10 +65,8 @@ with latchkey.Client(address) as client, client.lock(name, ttl=600) as grant:
 logging.basicConfig(level=logging.DEBUG, filename=os.devnull)
 client = latchkey.Client(address)
 with client.lock(name, ttl=600) as grant, logging.root.handlers[0].lock:
-    threading.Thread(target=client.acquire, args=(name + "-abandoned",)).start()  # causes a warning
-    while not client.holders(name + "-abandoned"):
-        pass
-    while client.holders(name + "-abandoned"):
+    client.acquire(name + "-dropped")  # causes a warning
+    while not client._core.engine._logging.locked():
         time.sleep(0.01)
     print(is_renewed(grant))
 """,
@@ -175,4 +173,4 @@ def test_django_under_gunicorn_with_gevent(server, client, name, flags):
     finally:
         gunicorn.terminate()
         gunicorn.wait(PATIENCE)
-    assert server.tokens(name) == []
+    assert server.tokens(name)  # the exit releases nothing

@@ -2,24 +2,13 @@
 
 import asyncio
 import threading
-from unittest import mock
 
 import pytest
-from conftest import PATIENCE, eventually
+from conftest import PATIENCE, eventually, kinds
 
 import latchkey
 from latchkey import _listener
 from latchkey._responses import RENEW
-
-
-@pytest.fixture
-def listener(monkeypatch):
-    monkeypatch.setattr(_listener, "FLUSH_TIMEOUT", PATIENCE)
-    return mock.create_autospec(latchkey.Listener, instance=True)
-
-
-def kinds(listener):
-    return [call[0] for call in listener.method_calls]
 
 
 def test_each_grant_ends_once(server, name, listener, no_renewals):
@@ -31,7 +20,7 @@ def test_each_grant_ends_once(server, name, listener, no_renewals):
         client.lead(name, lambda _: None, ttl=600)
         with pytest.raises(latchkey.LockLost), client.lock(name, ttl=600, hold_at_most=0.1) as grant:
             grant.wait_lost()
-        client.acquire(name, ttl=600)
+        client.acquire(name, ttl=600).release()
     assert kinds(listener)[::2] == ["acquired"] * 5
     assert kinds(listener)[1::2] == ["released", "lost", "released", "lost", "released"]
     assert {call.args[0] for call in listener.method_calls} == {name}

@@ -145,7 +145,7 @@ def test_force_release_of_a_waiter(server, client, name):
         assert isinstance(waiting.exception(PATIENCE), latchkey.LockLost)
 
 
-def test_close_releases_locks_and_fails_waiters(server, client, name):
+def test_close_stops_holders_and_fails_waiters(server, client, name):
     other = latchkey.Client(server.address)
     grant = other.acquire(name + "-own", ttl=600)
     with ThreadPoolExecutor() as pool, client.lock(name):
@@ -154,9 +154,9 @@ def test_close_releases_locks_and_fails_waiters(server, client, name):
         other.close()
         assert "closed" in str(waiting.exception(PATIENCE))
         assert server.queue(name)["waiters"] == []
-    assert server.queue(name + "-own")["holders"] == []
-    assert not grant.held
+    assert (grant.held, server.tokens(name + "-own")) == (False, [grant.token])
     grant.release()
+    assert server.tokens(name + "-own") == []
     with pytest.raises(latchkey.Error, match="closed"):
         other.acquire(name)
 

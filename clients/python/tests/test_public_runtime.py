@@ -7,6 +7,7 @@ from pathlib import Path
 import latchkey
 
 ALLOWED = {
+    "_current_frames",  # a documented function of sys
     "_replace",  # a documented method of named tuples
     # C modules. Their public members let the background thread bypass gevent and eventlet.
     "_queue",

@@ -1,6 +1,7 @@
 """A leader's work stops before its leadership ends."""
 
 import asyncio
+import contextlib
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -96,24 +97,36 @@ def test_closed_client_leads_until_the_function_returns(
     assert (seen.get_nowait(), server.tokens(name)) == ([token], [])
 
 
-@pytest.mark.parametrize("method", ["elect", "lead"])
-def test_work_that_hangs_is_given_one_ttl(server, client, name, short_resignations, caplog, method):
+@each_action
+def test_slow_callback_outlasts_the_call(server, name, caplog, action):
     started, resume = threading.Event(), threading.Event()
-
-    def hang(_):
-        started.set()
-        resume.wait(PATIENCE)
-
-    with ThreadPoolExecutor() as pool:
-        if method == "elect":
-            client.elect(name, ttl=600, on_change=hang)
-        else:
-            pool.submit(client.lead, name, hang, ttl=600)
+    with latchkey.Client(server.address) as client:
+        candidate = client.elect(name, ttl=2, on_change=lambda _: (started.set(), resume.wait(PATIENCE)))
         assert started.wait(PATIENCE)
-        client.close()
-        assert server.tokens(name) == []
+        token = candidate.token
+        with pytest.raises(latchkey.Error, match="has not stopped within 2 s"):
+            getattr(candidate, action, client.close)()
+        eventually(lambda: f"still renewing the leadership of {name!r}" in caplog.text)
+        assert server.tokens(name) == [token]
         resume.set()
-    eventually(lambda: "has not stopped within 600 s" in caplog.text)
+        eventually(lambda: token not in server.tokens(name))
+
+
+def test_cancelled_start_callback_does_not_resign(server, name):
+    async def main():
+        started = asyncio.Event()
+
+        async def on_change(token):
+            if token:
+                started.set()
+                await asyncio.Event().wait()  # it might be waiting for a thread
+
+        candidate = latchkey.AsyncClient(server.address).elect(name, ttl=600, on_change=on_change)
+        await started.wait()
+        return candidate
+
+    asyncio.run(asyncio.run(main()).close())
+    assert server.tokens(name)
 
 
 @pytest.mark.parametrize("already_stopping", [False, True])
@@ -172,8 +185,8 @@ def test_two_callbacks_close_the_client(server, client, name):
     eventually(lambda: not any(map(server.tokens, names)))
 
 
-@pytest.mark.parametrize("count", [2, 3])
-def test_callbacks_close_each_other(server, name, count):
+def test_callbacks_that_close_each_other_give_up(server, name):
+    count = 2
     client, names = latchkey.Client(server.address), [f"{name}-{i}" for i in range(count)]
     together = threading.Barrier(count + 1, timeout=PATIENCE)
 
@@ -183,32 +196,12 @@ def test_callbacks_close_each_other(server, name, count):
         else:
             candidates[(i + 1) % count].close()
 
-    candidates = [client.elect(one, ttl=600, on_change=partial(on_change, i)) for i, one in enumerate(names)]
+    candidates = [client.elect(one, ttl=2, on_change=partial(on_change, i)) for i, one in enumerate(names)]
     together.wait()
-    threading.Thread(target=candidates[0].close, daemon=True).start()
+    with contextlib.suppress(latchkey.Error):
+        candidates[0].close()
     eventually(lambda: not any(map(server.tokens, names)))
     client.close()
-
-
-def test_async_callbacks_step_down_together(server, name):
-    async def main():
-        client, together = latchkey.AsyncClient(server.address), asyncio.Barrier(3)
-
-        async def on_change(token):
-            if token:
-                await together.wait()
-            else:
-                for candidate in candidates:
-                    await candidate.step_down()
-
-        candidates = [client.elect(one, ttl=600, on_change=on_change) for one in (name, name + "-other")]
-        async with asyncio.timeout(PATIENCE):
-            await together.wait()
-            await candidates[0].step_down()
-            await together.abort()
-            await client.close()
-
-    asyncio.run(main())
 
 
 def test_callback_waits_for_another_candidate(server, client, name):

@@ -41,6 +41,7 @@ if (child := os.fork()) == 0:
         pass
     os._exit(0)
 os.waitpid(child, 0)
+grant.release()
 """
     assert run_program(PATCHES[patch] + PRELUDE + program, guarded.address, name) == ["released"] * 2
 

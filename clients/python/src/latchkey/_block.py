@@ -5,16 +5,18 @@ import inspect
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
+from types import FrameType
 from typing import Any, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim
 from ._core import BaseClient
 from ._errors import Error
-from ._frames import block_anchor
+from ._frames import block_anchor, is_pool_busy
 from ._grant import AsyncGrant, BaseGrant, Grant, acquire, acquire_async
+from ._reasons import LOOP_ENDED, THREAD_BUSY
 from ._request import LockOptions, LockRequest, Names
-from ._tether import Tether, Tethered, exit_method
+from ._tether import StatementTether, Tether, Tethered, exit_method
 
 F = TypeVar("F", bound=Callable[..., Any])
 NewClaim = Callable[[], Claim]
@@ -62,11 +64,12 @@ class _Block(Tethered):
     def __init__(self, client: BaseClient, new_claim: NewClaim) -> None:
         self._client, self._new_claim = client, new_claim
 
-    def _use(self) -> None:
+    def _use(self, caller: Caller, entering: FrameType | None) -> Tether:
         # Two blocks would share _grant, and one would release the other's lock.
         if self._used:
             raise RuntimeError("this lock object was already used; call lock() for each block")
         self._used = True
+        return StatementTether(caller, self, block_anchor(entering))
 
     def _override(self) -> Callable[[], Any] | None:
         """Return the call of `acquire`, if a subclass or a patch has replaced that method."""
@@ -75,9 +78,10 @@ class _Block(Tethered):
             return None
         return functools.partial(method, call.name, **call.options)
 
-    def _begin(self, grant: BaseGrant) -> None:
+    def _begin(self, grant: BaseGrant, tether: Tether) -> None:
         self._grant = grant
-        grant._session.confirm_release = not grant._session.claim.awaits_holder
+        tether.enter()
+        grant._session.confirm_release = grant._session.claim.confirms_release
 
     def _end(self, waited: bool, error: BaseException | None) -> None:
         if waited:
@@ -95,14 +99,13 @@ class Block(_Block):
     """Holds a lock for one `with` block, and raises LockLost at its end if the lock was lost."""
 
     def __enter__(self) -> Grant:
-        self._use()
-        tether = Tether(Caller(), self, block_anchor(inspect.currentframe()))
+        tether = self._use(Caller(), inspect.currentframe())
         if override := self._override():
             grant: Grant = override()
             _retether(grant, tether)
         else:
             grant = acquire(self._client._core, self._new_claim(), tether)
-        self._begin(grant)
+        self._begin(grant, tether)
         return grant
 
     @exit_method
@@ -116,23 +119,32 @@ class AsyncBlock(_Block):
     """Like Block, for `async with`. It does not interrupt the block."""
 
     async def __aenter__(self) -> AsyncGrant:
-        self._use()
-        anchor = block_anchor(inspect.currentframe())
+        tether = self._use(Caller.of_task(), inspect.currentframe())
         if override := self._override():
             if not self._client._asynchronous:
                 raise TypeError("a Client that overrides acquire cannot lock an async def; use AsyncClient")
             grant: AsyncGrant = await override()
-            _retether(grant, Tether(Caller.of_task(), self, anchor))
+            _retether(grant, tether)
         else:
-            core, claim = self._client._core, self._new_claim()
-            grant = await acquire_async(core, claim, Tether(Caller.of_task(), self, anchor))
-        self._begin(grant)
+            grant = await acquire_async(self._client._core, self._new_claim(), tether)
+        self._begin(grant, tether)
         return grant
 
     @exit_method
     def __aexit__(self, _type: object, error: BaseException | None, _tb: object) -> Coroutine[Any, Any, None]:
         # The statement drops this method before it awaits the result, so the release starts here.
-        return self._leave(self._grant._start_release(), error)
+        return self._leave(self._start_leaving(error), error)
+
+    def _start_leaving(self, error: BaseException | None) -> bool:
+        """Start the release, unless the program has not ended the block and a thread may still be working."""
+        session = self._grant._session
+        if isinstance(error, GeneratorExit) and session.tether.caller.loop_closed:
+            session.leave_to_expire(LOOP_ENDED)  # the garbage collector is closing a pending task
+        elif session.cancelled is True and session.lease.remaining() and is_pool_busy():
+            session.leave_to_expire(THREAD_BUSY)
+        else:
+            return self._grant._start_release()
+        return False
 
     async def _leave(self, waiting: bool, error: BaseException | None) -> None:
         if waiting:
@@ -143,4 +155,8 @@ class AsyncBlock(_Block):
 def _retether(grant: BaseGrant, tether: Tether) -> None:
     """Tie a grant from `acquire` to a block."""
     tether.grant = weakref.ref(grant)
-    grant._session.tether = tether
+    session = grant._session
+    session.tether = tether
+    if not session.lifetime.remaining():  # a close may have taken it for a grant without a block
+        session.abort()
+        raise session.lost()

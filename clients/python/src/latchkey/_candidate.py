@@ -1,22 +1,24 @@
 """An election that runs in the background."""
 
 import asyncio
-import contextlib
 import copy
 import inspect
 import math
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Self
 
-from ._caller import Caller, current_candidate
+from ._caller import Caller
+from ._closing import await_stop, sparing
 from ._core import Core
 from ._election import CAMPAIGN_PAUSE, Candidacy, is_transient
 from ._engine import log
 from ._errors import Error
-from ._flag import Flag
+from ._flag import Flag, Result
 from ._lifetime import clock
-from ._session import RELEASED, Session, until_check
-from ._tether import Tether
+from ._reasons import LOOP_ENDED, LOSSES, RESIGNING
+from ._session import Session, until_check
+from ._tether import CallbackTether, Closer, Tether
 from ._workers import Workers
 
 OnChange = Callable[[int | None], object]
@@ -34,16 +36,15 @@ class BaseCandidate:
         self.error: Exception | None = None
         self._core, self._engine, self._claim = core, core.engine, claim
         self._on_change = on_change or (lambda _: None)
-        self._tether = Tether(caller)
-        self._tether.of_candidate = True
+        self._tether = Tether(caller) if on_change is None else CallbackTether(caller)
+        self._tether.grant = weakref.ref(self)  # the program reads the token from the candidate
         self._session: Session | None = None
         self._closed = False
         self._changed = Flag()  # replaced at each change; read it before the state
-        self._finished = Flag()
         self._announced: int | None = None  # the argument of the latest callback
         self._stopped = Flag()  # set when the callback has handled the end of the latest term
         self._stopped.set()
-        self._awaited: list[BaseCandidate] = []  # the candidates that the callback is waiting for
+        self._orphaned = False  # whether its event loop has shut down, so that no callback ends the work
 
     @property
     def token(self) -> int | None:
@@ -70,11 +71,8 @@ class BaseCandidate:
                     self._handle(error)
                 if not self._closed:
                     await asyncio.sleep(CAMPAIGN_PAUSE)
-            if self._session is not None:
-                await self._session.revoked.wait_async()
         finally:
             self._core.candidates.discard(self)
-            self._finished.set()
 
     async def _serve_term(self) -> None:
         with self._core.acquiring(self._claim, self._tether) as session:
@@ -84,16 +82,21 @@ class BaseCandidate:
         self._publish()
         await self._await(session.ended)
         self._publish()
-        self._engine.spawn(session.resign_after(self._stopped))
-        await self._await(session.revoking)
-        if session.lifetime.reason != RELEASED:
+        if self._tether.is_block:
+            await self._await(self._stopped)
+        if self._orphaned:
+            session.leave_to_expire(LOOP_ENDED)
+        elif self._tether.is_block or session.reason in LOSSES:
+            session.release()
+        if session.reason in LOSSES:
             raise session.lost()
 
     async def _await(self, flag: Flag) -> None:
         while not flag.is_set:
             await flag.wait_async_for(until_check())
             if self._tether.caller.loop_closed:
-                self._close_without_callback()
+                self._orphan()
+                self._stopped.set()
 
     def _handle(self, error: Exception) -> None:
         if self._closed:
@@ -125,49 +128,53 @@ class BaseCandidate:
             yield None
             self._stopped.set()
 
-    def _step_down(self) -> Flag | None:
-        """Return a flag that is set after the resignation, or None if there is nothing to wait for."""
-        session = self._session
-        if session is None or not session.tokens:
+    def _step_down(self, caller: Caller) -> Result[None] | None:
+        """Return the result of the resignation, or None if there is nothing to wait for."""
+        session, closer = self._session, Closer(caller)
+        if (
+            session is None
+            or not session.tokens
+            or (not session.lifetime.remaining() and session.reason in LOSSES)
+        ):
             return None
-        if not session.lifetime.remaining():
-            return session.revoked if session.lifetime.reason == RELEASED else None
-        session.lifetime.end(RELEASED)
-        self._engine.submit(lambda: session.end(RELEASED))
-        return session.revoked
+        self._resign(session)
+        resigned = self._engine.run(lambda: await_stop([session], closer))
+        return resigned if self._engine.can_be_awaited else None
 
-    def _close(self) -> Flag:
-        def end() -> None:
-            if self._session is not None:
-                self._session.end(CLOSED)
-            self._publish()
+    def _close(self, caller: Caller) -> Result[None] | None:
+        """Like `_step_down`, for good."""
+        closer = Closer(caller)
+
+        async def close() -> None:
+            if session := self._end_campaign():
+                self._resign(session)
+                await await_stop([session], closer)
 
         self._closed = True
-        self._engine.submit(end)
-        return self._finished
+        closed = self._engine.run(close)
+        return closed if self._engine.can_be_awaited else None
 
-    def _close_without_callback(self) -> None:
-        """Close a candidate whose callback can never run again."""
-        self._close()
-        self._stopped.set()
+    def _resign(self, session: Session) -> None:
+        if self._tether.is_block:
+            session.stop(RESIGNING)
+        else:
+            session.release()
 
-    @contextlib.contextmanager
-    def _waiting(self) -> Iterator[bool]:
-        """Yield whether the caller may wait. A resignation waits for its callback, which can form a cycle."""
-        caller = current_candidate.get()
-        awaited = caller._awaited if isinstance(caller, BaseCandidate) else []
-        awaited.append(self)  # before the check, so that one of two concurrent callers sees the cycle
-        try:
-            yield not (self._depends_on(caller) or self._engine.inherited or self._engine.is_current_thread)
-        finally:
-            awaited.remove(self)
+    def _end_campaign(self) -> Session | None:
+        self._closed = True
+        self._publish()
+        return self._session
 
-    def _depends_on(self, candidate: object) -> bool:
-        """Report whether the resignation waits for a candidate's callback, directly or through others."""
-        reached = [self]
-        for one in reached:
-            reached += [other for other in one._awaited.copy() if other not in reached]
-        return candidate in reached
+    def _orphan(self) -> None:
+        """Stop campaigning without a resignation, because the work may continue on a thread."""
+
+        def stop() -> None:
+            if session := self._end_campaign():
+                session.stop(LOOP_ENDED)
+
+        if not self._orphaned:
+            self._orphaned = self._closed = True
+            self._engine.submit(stop)
 
     def _check_open(self) -> None:
         if self._engine.inherited:
@@ -193,8 +200,9 @@ class Candidate(BaseCandidate):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, raised: object = None, *_: object) -> None:
+        with sparing(raised):
+            self.close()
 
     def wait_leader(self, timeout: float | None = None) -> int | None:
         """Wait for the leadership, and return its token or None after the timeout.
@@ -209,25 +217,18 @@ class Candidate(BaseCandidate):
                 return token
 
     def step_down(self) -> None:
-        """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        resigned = self._step_down()
-        with self._waiting() as can_wait:
-            if resigned and can_wait:
-                resigned.wait()
+        """Resign, and campaign again at the end of the queue. A standby keeps its position.
+
+        The resignation waits for `on_change(None)` to return. So does this call, unless the callback makes
+        it. After one TTL it raises Error, and the candidate resigns whenever the callback returns.
+        """
+        if resigned := self._step_down(Caller()):
+            resigned.get()
 
     def close(self) -> None:
-        """Resign or leave the queue. It is idempotent."""
-        finished = self._close()
-        with self._waiting() as can_wait:
-            if can_wait:
-                finished.wait()
-
-    def _close(self) -> Flag:
-        # Without a callback, nothing tells when a daemon thread has stopped working with its token.
-        may_be_working = self._workers is None and self._tether.caller.on_other_thread and self.is_leader
-        if self._engine.exiting and may_be_working and self._session is not None:
-            self._session.left_to_expire = True
-        return super()._close()
+        """Resign or leave the queue, even if the client is closed. It waits like `step_down`."""
+        if closed := self._close(Caller()):
+            closed.get()
 
     def _publish(self) -> None:
         if self._workers is not None:
@@ -239,7 +240,7 @@ class Candidate(BaseCandidate):
         super()._publish()
 
     def _notify(self) -> None:
-        current_candidate.set(self)
+        self._tether.enter()
         self._queued = False
         for token in self._changes():
             try:
@@ -249,20 +250,21 @@ class Candidate(BaseCandidate):
 
 
 class AsyncCandidate(BaseCandidate):
-    """The result of `AsyncClient.elect`. It is closed when its event loop shuts down."""
+    """The result of `AsyncClient.elect`. If its event loop shuts down, its lease is left to expire."""
 
     def __init__(self, core: Core, claim: Candidacy, on_change: OnChange | None) -> None:
         super().__init__(core, claim, on_change, Caller())
         self._task = asyncio.get_running_loop().create_task(self._follow())
         self._tether.caller = Caller(self._task)
-        self._task.add_done_callback(lambda _: self._close_without_callback())
+        self._task.add_done_callback(self._on_follow_done)
         self._start()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, raised: object = None, *_: object) -> None:
+        with sparing(raised):
+            await self.close()
 
     async def wait_leader(self, timeout: float | None = None) -> int | None:
         """See `Candidate.wait_leader`."""
@@ -275,21 +277,17 @@ class AsyncCandidate(BaseCandidate):
             await changed.wait_async_for(None if timeout is None else deadline - clock())
 
     async def step_down(self) -> None:
-        """Resign, and campaign again at the end of the queue. A standby keeps its position."""
-        resigned = self._step_down()
-        with self._waiting() as can_wait:
-            if resigned and can_wait:
-                await resigned.wait_async()
+        """See `Candidate.step_down`."""
+        if resigned := self._step_down(Caller.of_task()):
+            await resigned.get_async()
 
     async def close(self) -> None:
-        """Resign or leave the queue. It is idempotent."""
-        finished = self._close()
-        with self._waiting() as can_wait:
-            if can_wait:
-                await finished.wait_async()
+        """See `Candidate.close`."""
+        if closed := self._close(Caller.of_task()):
+            await closed.get_async()
 
     async def _follow(self) -> None:
-        current_candidate.set(self)
+        self._tether.enter()
         try:
             while True:
                 changed = self._changed
@@ -297,12 +295,17 @@ class AsyncCandidate(BaseCandidate):
                 if self._closed:
                     return
                 await changed.wait_async()
-        except asyncio.CancelledError:
-            self._close()
+        except BaseException:
+            self._orphan()
             raise
         finally:
-            if self._closed and not self._tether.caller.loop_closed:
+            if not self._tether.caller.loop_closed:
                 await self._notify()
+
+    def _on_follow_done(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled():  # perhaps before its first step
+            self._orphan()
+        self._stopped.set()
 
     async def _notify(self) -> None:
         for token in self._changes():
@@ -311,14 +314,9 @@ class AsyncCandidate(BaseCandidate):
                     await result
             except asyncio.CancelledError:
                 if self._task.cancelling():  # otherwise the callback has awaited the work that it cancelled
-                    if token is None:
-                        self._leave_to_expire()
+                    self._orphan()
                     raise
             except Exception:
                 self._log_callback_failure()
-
-    def _leave_to_expire(self) -> None:
-        """The loop's shutdown has cancelled the wait for the work, which may continue on a thread."""
-        if self._session is not None and self._session.tokens:
-            self._session.left_to_expire = True
-            log.warning("keeping %s until its lease expires: on_change was cancelled", self._claim.label)
+            if self._closed and self._task.cancelling():  # the callback has suppressed the cancellation
+                self._orphan()

@@ -16,8 +16,8 @@ Tokens = dict[str, int]  # fencing tokens by name
 class Claim(abc.ABC):
     """Some locks, or the leadership of an election. Its coroutines run on the background thread."""
 
-    # Whether the lease is still renewed while a holder that was told to stop does so.
-    awaits_holder = False
+    # Whether the end of a block asks the server if the claim was still held.
+    confirms_release = False
     # The bounds on the hold, in seconds from the grant.
     hold_at_least = 0.0
     hold_at_most = math.inf

@@ -12,28 +12,27 @@ from typing import Any, Protocol, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim, check_seconds
+from ._closing import await_settled, await_stop
 from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
-from ._engine import current_engine, log
+from ._engine import current_engine
 from ._errors import Error
-from ._flag import Flag, Result
+from ._flag import Result
 from ._frames import is_running
 from ._lifetime import clock
 from ._listener import FLUSH_TIMEOUT, Listener, check_listener
 from ._native import ThreadSleeper
 from ._request import Hold, LockRequest
 from ._session import Session
-from ._tether import Tether
+from ._tether import Closer, Tether
 from ._tls import context_source
 from ._transport import Settings, Transport
 
 T = TypeVar("T")
 
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
-# Seconds for which an exiting process waits for its releases.
+# Seconds for which an exiting process waits for its releases and its candidates' callbacks.
 EXIT_TIMEOUT = 2.0
-
-CLOSED = "the client was closed"
 
 
 class Closed(Error):
@@ -44,8 +43,8 @@ class Closed(Error):
 class Campaign(Protocol):
     """A candidate, as its client sees it."""
 
-    def _close(self) -> Flag:
-        """Return a flag that is set after the resignation."""
+    def _end_campaign(self) -> Session | None:
+        """Start no further term, and return the latest session. Only the background thread calls it."""
 
 
 class BaseClient:
@@ -87,17 +86,18 @@ class BaseClient:
             raise Error("a finalizer that runs on the client's background thread cannot send requests")
         return core
 
-    def _start_close(self, caller: Callable[[], Caller]) -> Flag | None:
-        """Return a flag that is set when the client is closed, or None if there is nothing to wait for."""
+    def _start_close(self, caller: Callable[[], Caller]) -> Result[None] | None:
+        """Return the result of the close, or None if the caller cannot wait for it."""
         self._closed = True
         if (core := self._cores.get(os.getpid())) is None:
             return None
-        closed = core.close(caller())
-        return None if core.engine.is_current_thread else closed
+        closer = Closer(caller())
+        closed = core.engine.run(lambda: core.close(closer))
+        return closed if core.engine.can_be_awaited else None
 
 
 class Core:
-    """A client's sessions and connections in one process. Any thread may call its public methods."""
+    """A client's sessions and connections in one process. Its coroutines run on the background thread."""
 
     def __init__(self, settings: Settings) -> None:
         self.engine = current_engine()
@@ -119,19 +119,13 @@ class Core:
             self.engine.submit(lambda: self._start(session))
             yield session
         except BaseException:
-            session.abort("the acquire was interrupted")
+            session.abort()
             raise
 
     @contextlib.contextmanager
     def calling(self, function: Callable[[Transport], Coroutine[Any, Any, T]]) -> Iterator[Result[T]]:
         """Run a function on the background thread until the caller leaves the context."""
         result, tasks = Result[T](), []
-
-        async def run() -> None:
-            try:
-                result.succeed(await function(self.transport))
-            except Exception as error:
-                result.fail(error)
 
         def finished(task: asyncio.Task[None]) -> None:
             self._calls.discard(task)
@@ -140,7 +134,7 @@ class Core:
         def start() -> None:
             if self._closed:
                 return result.fail(Closed())
-            tasks.append(self.engine.spawn(run()))
+            tasks.append(self.engine.spawn(result.capture(lambda: function(self.transport))))
             self._calls.add(tasks[0])
             tasks[0].add_done_callback(finished)
 
@@ -151,23 +145,51 @@ class Core:
             if not result.is_set:
                 self.engine.submit(lambda: [task.cancel() for task in tasks])
 
-    def close(self, caller: Caller) -> Flag:
-        closed = Flag()
-        self.engine.submit(lambda: self.engine.spawn(self._close(caller, closed)))
-        return closed
+    async def close(self, closer: Closer) -> None:
+        """Tell every holder to stop, and wait for the blocks and releases."""
+        self._closed = True
+        for task in self._calls:
+            task.cancel()
+        sessions = self.sessions.copy()
+        for session in sessions:
+            session.client_closed()
+        for candidate in self.candidates.copy():
+            candidate._end_campaign()
+        try:
+            await await_stop(sessions, closer)
+        finally:
+            await self.transport.close()
+
+    async def exit(self) -> None:
+        """Close the waiters and candidates. Other holders may work until the process is gone."""
+        terms = [session for candidate in self.candidates.copy() if (session := candidate._end_campaign())]
+        for session in terms:
+            session.client_closed()
+        for session in self.sessions.difference(terms):
+            if not session.tokens:
+                session.muted = True
+                session.client_closed()
+        for session in self.sessions.copy():
+            await session.settled.wait_async_for(session.keep_until - clock())
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(EXIT_TIMEOUT):
+                await await_settled(terms + [one for one in self.sessions if one.revokes])
+        if any(session.in_block for session in terms):
+            self.engine.warn(
+                "a candidate has not resigned before the exit; its successor waits for the lease"
+            )
+        await self.transport.events.close()
 
     def _blocking(self, request: LockRequest, caller: Caller) -> Iterator[Hold]:
         """Yield the caller's locks that nobody else can release. Only the first fetch scans the sessions."""
         yield from [
-            Hold(held, session.lifetime)
+            Hold(held, session.renews)
             for session in self.sessions.copy()
             if isinstance(held := session.claim, LockRequest)
             and session.tokens
-            and not session.released
             and session.tether.caller.is_same(caller)
-            and not set(held.names).isdisjoint(request.names)
-            and session.lifetime.remaining()
-            and not session.tether.cut
+            and any(map(session.renews, request.names))
+            and not session.tether.exit_skipped
             and (
                 is_running(session.tether.anchor)
                 or (held.client_id == request.client_id and (caller.alone or not session.tether.has_grant))
@@ -178,7 +200,7 @@ class Core:
         self.sessions.add(session)
         if self._closed:
             session.acquired.fail(Closed())
-            session.close(CLOSED)
+            session.client_closed()
         session.start()
 
     def _forget(self, session: Session) -> None:
@@ -186,59 +208,17 @@ class Core:
         if self._closed and not self.sessions:
             self.transport.close_idle()
 
-    async def _close(self, caller: Caller, closed: Flag) -> None:
-        self._closed = True
-        try:
-            for task in self._calls:
-                task.cancel()
-            sessions, candidates = self.sessions.copy(), self.candidates.copy()
-            resignations = [candidate._close() for candidate in candidates]
-            releases: list[Flag] = []
-            caller_leads = caller.candidate in candidates
-            for session in sessions:
-                if not (session.tokens and session.claim.awaits_holder):
-                    session.close(CLOSED)
-                    releases.append(session.revoked)
-                elif not session.tether.of_candidate:
-                    session.end(CLOSED)
-                    self.engine.spawn(session.resign_after(session.revoking))
-                    resignations.append(session.revoked)
-                    caller_leads |= session.tether.caller.is_same(caller) and not session.revoking.is_set
-            # A leader cannot stop before its own call returns, and two such leaders would await each other.
-            for flag in releases if caller_leads else releases + resignations:
-                await flag.wait_async()
-            await self.transport.close()
-        finally:
-            closed.set()
-
 
 _cores: set[weakref.ref[Core]] = set()
 
 
 @atexit.register
-def _release_at_exit() -> None:
-    """Release the locks of all clients, except those under which a daemon thread may still be working."""
-    closing = []
+def _finish_at_exit() -> None:
+    """Wait for the minimums that the clients keep, and then briefly for callbacks and releases."""
     cores = [core for reference in _cores.copy() if (core := reference()) and not core.engine.inherited]
-    resignations: list[Flag] = []
-    for core in cores:
-        core.engine.exiting = True
-        resignations += [candidate._close() for candidate in core.candidates.copy()]
-        for session in core.sessions.copy():
-            running = session.tether.caller.on_other_thread
-            # A leader resigns after its work has stopped.
-            if not ((running or session.tether.of_candidate) and session.tokens and not session.released):
-                session.muted = running and not session.tether.of_candidate
-                session.close("the process exits")
-                closing.append(session)
-    for session in closing:
-        session.ended.wait(session.keep_until - clock(), ThreadSleeper())
-    deadline = clock() + EXIT_TIMEOUT
-    for released in resignations + [session.revoked for session in closing]:
-        released.wait(deadline - clock(), ThreadSleeper())
-    if not all(resigned.is_set for resigned in resignations):
-        log.warning("a candidate has not resigned before the exit; its successor waits for the lease")
-    for core in cores:
-        if core.transport.events.pending:
-            with core.calling(lambda transport: transport.events.close()) as flushed:
-                flushed.wait(FLUSH_TIMEOUT, ThreadSleeper())
+    minimums = [session.keep_until for core in cores for session in core.sessions.copy()]
+    deadline = max([clock(), *minimums]) + EXIT_TIMEOUT + FLUSH_TIMEOUT
+    for finished in [core.engine.run(core.exit) for core in cores]:
+        finished.wait(deadline - clock(), ThreadSleeper())
+    for engine in {core.engine for core in cores}:
+        engine.flush_warnings()

@@ -43,8 +43,6 @@ def is_transient(error: Exception) -> bool:
 
 
 class Candidacy(Claim):
-    awaits_holder = True
-
     def __init__(self, name: str, value: str, ttl: float) -> None:
         super().__init__([check_election(name)], ttl, f"the leadership of {name!r}")
         if not isinstance(value, str):

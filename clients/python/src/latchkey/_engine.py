@@ -17,11 +17,14 @@ from typing import Any, TypeVar
 
 from ._descriptors import Descriptors
 from ._errors import Error
+from ._flag import Result
 from ._native import original, start_thread
 
 T = TypeVar("T")
 
 MAX_PENDING_WARNINGS = 100
+# Seconds for which an exiting process waits for a log handler on another thread.
+LOG_TIMEOUT = 1.0
 
 log = logging.getLogger("latchkey")
 
@@ -48,7 +51,6 @@ class Engine:
         self.loop.set_exception_handler(self._report)
         self.descriptors = Descriptors()
         self.thread_id: int | None = None
-        self.exiting = False  # whether the process has begun to exit
         self._pid = os.getpid()
         self._claim = original("_thread", "allocate_lock")()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -64,6 +66,11 @@ class Engine:
     def is_current_thread(self) -> bool:
         """Whether this is the background thread, where the garbage collector can run application code."""
         return bool(self.thread_id == original("_thread", "get_ident")())
+
+    @property
+    def can_be_awaited(self) -> bool:
+        """Whether the thread runs while the caller waits. It stops when the interpreter finalizes."""
+        return not (self.inherited or self.is_current_thread or sys.is_finalizing())
 
     def start(self) -> None:
         """Start the thread. It is idempotent, so an interrupted call does no harm."""
@@ -81,6 +88,12 @@ class Engine:
         self._tasks.add(task)
         task.add_done_callback(self._forget)
         return task
+
+    def run(self, function: Callable[[], Coroutine[Any, Any, T]]) -> Result[T]:
+        """Run a coroutine function on the background thread to its end. Any thread may call it."""
+        result = Result[T]()
+        self.submit(lambda: self.spawn(result.capture(function)))
+        return result
 
     @contextlib.contextmanager
     def spawning(self, coroutines: Iterable[Coroutine[Any, Any, T]]) -> Iterator[list[asyncio.Task[T]]]:
@@ -100,6 +113,11 @@ class Engine:
                 start_thread(self._log_warnings)
             except RuntimeError:
                 self._logging.release()
+
+    def flush_warnings(self) -> None:
+        """Log the pending warnings on the caller's thread, because the process is about to end."""
+        if self._logging.acquire(True, LOG_TIMEOUT):
+            self._log_warnings()
 
     def _log_warnings(self) -> None:
         while True:

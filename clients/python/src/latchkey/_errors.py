@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Literal, Self
 
+Cause = Literal["expired", "taken", "hold_limit", "closed"]
+
 
 class Error(Exception):
     """The base class of this package's exceptions. `code` is the server's `error_code`, if it sent one."""
@@ -31,10 +33,10 @@ class Deadlock(Error):
 
 
 class LockLost(Error):
-    """The lock or queue entry was released or force-released, or its lease may have expired."""
+    """The lock or queue entry was released or force-released, may have expired, or its client closed."""
 
     # Why a held lock was lost. It is None if the application gave the lock up.
-    cause: Literal["expired", "taken", "hold_limit"] | None = None
+    cause: Cause | None = None
 
 
 class HoldLimitReached(LockLost):

@@ -7,7 +7,7 @@ stop all renewals.
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 
 from ._lifetime import clock
@@ -86,6 +86,13 @@ class Result(Flag, Generic[T]):
         if not self.is_set:
             self.error = error
             self.set()
+
+    async def capture(self, function: Callable[[], Awaitable[T]]) -> None:
+        """Set it to the outcome of a function."""
+        try:
+            self.succeed(await function())
+        except Exception as error:
+            self.fail(error)
 
     def get(self) -> T:
         if not self.is_set:

@@ -5,6 +5,7 @@ import weakref
 from typing import Any
 
 from ._lookout import Lookout
+from ._reasons import ABANDONED
 
 
 class Interruption:
@@ -45,7 +46,8 @@ class Interruption:
 
     def _on_end(self) -> None:
         # The task has already left an abandoned block.
-        if not self._session.released and not self._session.abandoned:
+        if not self._session.released and self._session.closing != ABANDONED:
+            self._session.cancelled = True
             self._schedule()
 
     def _schedule(self) -> None:

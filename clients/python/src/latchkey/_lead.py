@@ -10,6 +10,7 @@ from ._block import AsyncBlock, Block, NewClaim
 from ._core import BaseClient
 from ._election import CAMPAIGN_PAUSE, is_transient
 from ._engine import log
+from ._errors import LockLost
 from ._grant import AsyncGrant, BaseGrant, Grant
 from ._interrupt import Interruption
 
@@ -52,6 +53,8 @@ async def lead_async(
 
 def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Exception) -> bool:
     """Report whether the error stems from a loss or an outage. The next campaign fails on a closed client."""
+    if client._closed and isinstance(error, LockLost):
+        return False
     if grant is None:
         again = is_transient(error)
     else:

@@ -27,16 +27,16 @@ class Listener:
         """An acquire timed out, failed or was cancelled."""
 
     def released(self, name: str, held: float, /) -> None:
-        """The holder released or abandoned the lock, or the client was closed."""
+        """The holder released the lock, or left its block."""
 
     def abandoned(self, name: str, held: float, /) -> None:
-        """The client is about to release a lock that its holder can no longer release. `released` follows.
+        """An exception such as KeyboardInterrupt has ended a `with` statement without a call of `__exit__`.
 
-        The grant was dropped and its thread has ended or its task has failed, or its block was interrupted.
+        The client is about to release the lock, so `released` follows.
         """
 
     def lost(self, name: str, held: float, error: LockLost, /) -> None:
-        """The lock was force-released, may have expired, or reached `hold_at_most`."""
+        """The lock was force-released, may have expired, reached `hold_at_most`, or is left to expire."""
 
     def renewal_failed(self, error: Error, /) -> None:
         """An attempt to renew a lease failed or is overdue. The client retries."""

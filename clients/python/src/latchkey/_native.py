@@ -48,11 +48,22 @@ class Sleeper(Protocol):
     def wake(self) -> None: ...
 
 
-def new_sleeper() -> Sleeper:
-    """Return a sleeper for the caller, which lets other greenlets run."""
+def can_yield() -> bool:
+    """Report whether other greenlets can run while the caller waits. A signal handler may run in the hub."""
     if _gevent():
-        return _GeventSleeper()
-    return _PollingSleeper() if _eventlet() else ThreadSleeper()
+        hub = sys.modules["gevent"].get_hub()
+    elif _eventlet():
+        hub = importlib.import_module("eventlet.hubs").get_hub().greenlet
+    else:
+        return False
+    return sys.modules["greenlet"].getcurrent() is not hub
+
+
+def new_sleeper() -> Sleeper:
+    """Return a sleeper for the caller, which lets other greenlets run if that is possible."""
+    if not can_yield():
+        return ThreadSleeper()
+    return _GeventSleeper() if _gevent() else _PollingSleeper()
 
 
 class ThreadSleeper:

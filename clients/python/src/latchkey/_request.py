@@ -6,7 +6,7 @@ import math
 import os
 import secrets
 import socket
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import SupportsFloat, TypedDict
 
@@ -15,7 +15,7 @@ from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
 from ._engine import Alarm, Engine
 from ._errors import Deadlock, Error, LockLost, NotAcquired
-from ._lifetime import Lifetime, clock
+from ._lifetime import clock
 from ._pacing import Lease
 from ._responses import ACQUIRE, RENEW, VALIDATE, Json, Response, grants_of
 from ._transport import Transport
@@ -61,11 +61,13 @@ class Hold:
     """A lock that only the caller of a request can release."""
 
     request: "LockRequest"
-    lifetime: Lifetime
+    holds: Callable[[str], bool]  # whether the client still renews the lock of this name
 
 
 class LockRequest(Claim):
     """The arguments are those of `AsyncClient.acquire`."""
+
+    confirms_release = True
 
     def __init__(
         self,
@@ -111,9 +113,8 @@ class LockRequest(Claim):
 
     def _self_deadlock(self) -> Deadlock | None:
         """Return the error if the caller's own locks exclude the request."""
-        held = [hold.request for hold in self._holds if hold.lifetime.remaining()]
         for name in self.names:
-            own = [other for other in held if name in other.names]
+            own = [hold.request for hold in self._holds if hold.holds(name)]
             if own and not self._fits_beside(own):
                 message = f"deadlock: this thread or task already holds lock {name!r}; release it first"
                 return Deadlock(message, [(own[0].client_id, name)])

@@ -2,6 +2,9 @@
 
 Each acquire has a session of its own. Closing it releases the lock, and also makes every delayed or
 duplicated attempt of the acquire fail, so none can take the lock again.
+
+Telling the holder to stop ends only the session's `lifetime`. Its `lease` is renewed until the program ends
+the hold, or until the client knows that it cannot see that end. The lease is then left to expire.
 """
 
 import asyncio
@@ -17,6 +20,20 @@ from ._flag import Flag, Result
 from ._keys import hold_keys
 from ._lifetime import SAFE_SHARE, Lifetime, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
+from ._reasons import (
+    ABANDONED,
+    CAUSES,
+    CLOSED,
+    FAILED,
+    HOLD_LIMIT,
+    INTERRUPTED,
+    LEASE_GONE,
+    LOOP_ENDED,
+    LOSSES,
+    RELEASED,
+    STOPS,
+    TAKEN,
+)
 from ._responses import CLOSE_SESSION, DELETE_RANGE, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
@@ -25,19 +42,12 @@ from ._transport import Transport
 RENEWALS_PER_TTL = 4
 # Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
 MAX_RENEWAL_INTERVAL = 4.0
-# Bounds how late an abandoned lock is noticed, or the end after a system suspend, which timers do not count.
+# Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
 CHECK_INTERVAL = 1.0
 # Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
 NOTICE_TIMEOUT = 1.0
 # Seconds for which the notice of a loss waits for its cause.
 DIAGNOSIS_TIMEOUT = 0.25
-
-TAKEN = "it was force-released, or its lease ended"
-HOLD_LIMIT = "it was held for hold_at_most"
-RELEASED = "it was released"
-ABANDONED = "its block was interrupted, or its grant was dropped and its thread ended or its task failed"
-# The reasons that the application did not bring about. None stands for a lease that ran out.
-LOSSES = (None, TAKEN, HOLD_LIMIT)
 
 
 def until_check() -> float:
@@ -46,176 +56,234 @@ def until_check() -> float:
 
 
 class Session:
-    """Acquires a claim, and renews its lease until it is closed or lost.
+    """Acquires a claim, and renews its lease until it is closed, lost or left to expire.
 
-    Any thread may call `release`, `close`, `abort` and `lost`. The rest run on the background thread.
+    Only the background thread may call `start` and `client_closed`. Any thread may call the other methods.
     """
 
     def __init__(
         self, transport: Transport, claim: Claim, tether: Tether, forget: Callable[["Session"], None]
     ) -> None:
-        self._transport, self._forget = transport, forget
+        self._transport, self._on_forget = transport, forget
         self.engine, self.claim, self.tether = transport.engine, claim, tether
         self.id: str | None = None
         self.ttl = claim.ttl  # the server's, once the session is open
         self.tokens: Tokens = {}
-        self.lifetime = Lifetime()
+        # Invariant: `lease` does not end before `lifetime`.
+        self.lifetime = Lifetime()  # the holder may work while it lasts
+        self.lease = Lifetime()  # the client renews while it lasts
         self.acquired = Result[Tokens]()
-        self.ended = Flag()
-        self.revoking = Flag()
+        self.ended = Flag()  # set when the holder is told to stop
+        self.settled = Flag()  # set when the client neither renews nor waits for a block
         self.revoked = Result[None]()
+        self.closing: str | None = None  # why the lease is to be revoked
         self.released = False  # by the holder, while it still held the lock
         self.confirm_release = False  # whether a release first asks the server if the lock is still held
         self.refuted = False  # whether the answer is no, or the lock was lost during `hold_at_least`
         self.unconfirmed: Error | None = None  # why that question has no answer
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
-        self.abandoned = False
-        self.left_to_expire = False  # whether closing only stops the renewals, because work may still run
+        self.cancelled = False  # whether the client has cancelled the holder's task
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
         self.keep_until = 0.0  # the end of `hold_at_least` by clock(), unless the server enforces it
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
+        self._warn_at = math.inf  # the next warning about a holder that does not stop, by clock()
         self._since = clock()  # the start of the wait, and then of the hold
-        self._held = 0.0  # the seconds of the hold, once it has ended
         self._loss_code: str | None = None
-        self._diagnosing = self._lease_gone = False
-        self._renewed: dict[str, float] = {}  # when the last successful renewal of each name was sent
+        self._renewed: dict[str, float] = {}  # when the last renewal of each remaining name was sent
         self._healthy_at = self._since  # when the lease was last extended; earlier failures explain no loss
-        self._closing = self._aborted = False
+        self._client_closed = self._expiring = self._aborted = self._revoking = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
-        self._was_cut = False
+        self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def in_block(self) -> bool:
+        """Whether the client is waiting for a block to end the hold."""
+        return bool(self.tokens) and self.tether.is_block and not (self.closing or self.settled.is_set)
+
+    @property
+    def revokes(self) -> bool:
+        """Whether the client has decided to revoke the lease, so that `revoked` will be set."""
+        return bool(self.closing) or self._revoking
+
+    @property
+    def reason(self) -> str | None:
+        """Why the lifetime has ended. A loss takes precedence over an earlier request to stop."""
+        lost_since = not self.released and not self.lease.remaining() and self.lease.reason in LOSSES
+        return self.lease.reason if lost_since and self.lifetime.reason in STOPS else self.lifetime.reason
+
+    def renews(self, name: str) -> bool:
+        """Report whether the client keeps the lock of this name until the program releases it."""
+        return name in self._renewed and bool(self.lease.remaining()) and not (self.closing or self._expiring)
+
+    def stop(self, reason: str) -> None:
+        """Tell the holder to stop, and keep renewing."""
+        self.lifetime.end(reason)
+        self.engine.submit(self._check)
+
+    def leave_to_expire(self, reason: str) -> None:
+        """Tell the holder to stop, and end the renewals at `keep_until`. It can still release."""
+        if reason != CLOSED and any(map(self.renews, self.tokens)):
+            self.engine.warn(f"keeping {self.claim.label} until its lease expires: {reason}")
+        self.lifetime.end(reason)
+        self._expiring = True
+        self.engine.submit(self._check)
 
     def release(self) -> None:
         """Close the session on behalf of its holder."""
         if self.lifetime.remaining():
             self.released = True
-        self.close(RELEASED)
+        self._close(RELEASED)
 
-    def close(self, reason: str) -> None:
-        """End the lifetime at `keep_until`, then revoke the lease. It is idempotent."""
-        if clock() < self.keep_until:
-            self.lifetime.end_at(self.keep_until, reason)
-        else:
-            self.lifetime.end(reason)
-        self._closing = True
-        self.engine.submit(self._check)
-
-    def abort(self, reason: str) -> None:
-        """Close a session whose grant never reached the caller, so that `hold_at_least` does not apply."""
+    def abort(self, reason: str = INTERRUPTED) -> None:
+        """Close a session under which no work has started, so that `hold_at_least` does not apply."""
         self._aborted = True
-        self.lifetime.end(reason)
-        self.close(reason)
+        self._close(reason)
+
+    def client_closed(self) -> None:
+        self._client_closed = True
+        self.lifetime.end(CLOSED)
+        self._check()
 
     def lost(self) -> LockLost:
         if self.lifetime.inherited:
             return LockLost(f"{self.claim.label} is not held: a child does not inherit it across fork()")
-        failure, _ = self._transport.failure_since(self._healthy_at)
-        reason = self.lifetime.reason or f"its lease was not renewed in time; last failure: {failure}"
+        reason = self.reason
         kind = HoldLimitReached if reason == HOLD_LIMIT else LockLost
-        error = kind(f"{self.claim.label} is not held: {reason}")._with_code(self._loss_code)
-        if self.lifetime.reason in (None, TAKEN):
-            error.cause = "taken" if reason == TAKEN and not self._lease_gone else "expired"
-        return error
+        if reason in STOPS and self.tokens:
+            error = kind(f"the holder of {self.claim.label} was told to stop: {reason}")
+        else:
+            error = kind(f"{self.claim.label} is not held: {reason or self._explain_expiry()}")
+        error.cause = CAUSES.get(reason)
+        return error._with_code(self._loss_code)
 
     def start(self) -> None:
         if self.lifetime.remaining():
             self._tasks.append(self.engine.spawn(self._acquire()))
         self._check()
 
-    def end(self, reason: str) -> None:
-        """Announce the end. The lease stays until the session is closed, so the holder can stop first."""
-        self.lifetime.end(reason)
-        self._check()
+    def _explain_expiry(self) -> str:
+        failure, _ = self._transport.failure_since(self._healthy_at)
+        return f"its lease was not renewed in time; last failure: {failure}"
 
-    async def resign_after(self, stopped: Flag) -> None:
-        """Close an ended leadership when its work has stopped, or after one TTL."""
-        if not await stopped.wait_async_for(self.ttl):
-            self.engine.warn(
-                f"giving up {self.claim.label}, although its work has not stopped within {self.ttl:g} s"
-            )
-            self.left_to_expire = self.engine.exiting
-        self.close(RELEASED)
+    def _close(self, reason: str) -> None:
+        """End the lifetime at `keep_until`, then revoke the lease. It is idempotent."""
+        self.closing = reason
+        self._end_after_minimum(self.lifetime, reason)
+        self.engine.submit(self._check)
+
+    def _end_after_minimum(self, lifetime: Lifetime, reason: str) -> None:
+        if clock() < self.keep_until and not self._aborted:
+            lifetime.end_at(self.keep_until, reason)
+        else:
+            lifetime.end(reason)
 
     def _check(self) -> None:
-        if self._diagnosing:
-            return
+        """Act on the session's state, and schedule the next check."""
         if self._timer is not None:
             self._timer.cancel()
-        if self.lifetime.remaining() and not self._closing:
-            self._check_tether()
-        if remaining := self.lifetime.remaining():
-            delay = CHECK_INTERVAL if self._was_cut or self._leaked_checks == 1 else until_check()
-            self._timer = self.engine.loop.call_later(min(remaining, delay), self._check)
+        if self._revoking:
             return
-        if not self.ended.is_set:
+        self._check_holder()
+        if (closing := self.closing) or self._expiring:
+            self.tether.untie()
+            self._end_after_minimum(self.lifetime, closing or RELEASED)
+            self._end_after_minimum(self.lease, RELEASED)
+        renewing, working = self.lease.remaining(), self.lifetime.remaining()
+        if not working:
             self._announce_end()
-        if not self.revoking.is_set:
-            if self._closing or not self.tokens or self.tether.cut or self._overdue():
-                self.revoking.set()
-                self._cancel_tasks()
-                self.engine.spawn(self._revoke())
-            elif clock() < self.lifetime.until + self.ttl:
-                self._timer = self.engine.loop.call_later(CHECK_INTERVAL, self._check)
-            else:  # the lease has expired
-                self._forget(self)
+        if working or (renewing and self.tokens):
+            return self._check_in(working or renewing)
+        for task in self._tasks:
+            task.cancel()
+        if closing or not self.tokens or self._overdue():
+            self._revoking = True
+            self.engine.spawn(self._revoke())
+        elif clock() < self.lease.until + self.ttl:
+            self._check_in(self._give_up_at - clock())
+        else:  # the lease has expired
+            self._forget()
+        if self._revoking or self._expiring or not self.in_block:
+            self.settled.set()
 
-    def _check_tether(self) -> None:
-        """Act at the second check: the collector clears weak references before a finalizer can release."""
-        if self.tether.cut:
-            if self._was_cut:
-                self._abandon()
-            self._was_cut = True
-        elif self.tether.leaked:
+    def _check_in(self, seconds: float) -> None:
+        delay = CHECK_INTERVAL if self._leaked_checks == 1 else until_check()
+        self._timer = self.engine.loop.call_later(min(seconds, delay), self._check)
+
+    def _check_holder(self) -> None:
+        label, exit_skipped = self.claim.label, self.tether.exit_skipped
+        loop_closed = self.tether.caller.loop_closed
+        if self.closing or self._expiring:  # read second, because `__exit__` runs before it is dropped
+            return
+        if self.tether.grant is None and (exit_skipped or loop_closed):
+            self.abort()  # nobody can receive the grant
+        elif not self.tokens:
+            return
+        elif self.tether.is_block and loop_closed:
+            self.leave_to_expire(LOOP_ENDED)
+        elif exit_skipped:
+            self._abandon()
+        elif self._client_closed and not self.tether.is_block:
+            self.leave_to_expire(CLOSED)
+        elif self.tether.leaked and self.lease.remaining():
+            # The collector clears weak references before a finalizer can release.
             self._leaked_checks += 1
             if self._leaked_checks == 2:
                 self.engine.warn(
-                    f"the grant of {self.claim.label} was garbage-collected, but the lock is still held; "
+                    f"the grant of {label} was garbage-collected, but the lock is still held; "
                     "keep the grant and release it, or use a with block"
                 )
+        elif clock() >= self._warn_at and self.lease.remaining():
+            self._warn_at = clock() + self.ttl
+            self.engine.warn(f"still renewing {label}, whose holder was told to stop: {self.reason}")
 
     def _abandon(self) -> None:
-        self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
-        self.abandoned = True
-        if self.tokens:
+        if self._held is None:
+            self.engine.warn(f"releasing {self.claim.label}: {ABANDONED}")
             name, held = self.claim.names[0], clock() - self._since
             self._transport.events.emit(lambda listener: listener.abandoned(name, held))
-        self.close(ABANDONED)
+        self._close(ABANDONED)
 
     def _overdue(self) -> bool:
-        """Whether the holder has reached `hold_at_most`. After a loss, it may still have the other locks."""
-        return self.lifetime.reason == HOLD_LIMIT or (not self._closing and clock() >= self._give_up_at)
+        """Whether the holder has reached `hold_at_most`, which also applies after the last renewal."""
+        return self.lease.reason == HOLD_LIMIT or (not self.closing and clock() >= self._give_up_at)
 
-    def _cancel_tasks(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+    def _forget(self) -> None:
+        self.tether.untie()
+        self._on_forget(self)
+        self.settled.set()
 
     def _announce_end(self) -> None:
-        if not self.claim.awaits_holder or self.lifetime.reason in LOSSES:
-            self._cancel_tasks()
-        self.ended.set()
-        if not self.muted:
-            outage = self._transport.unavailable(self.ttl, self._healthy_at)
-            self.acquired.fail(self.lost() if self.lifetime.reason else outage)
-        if not self.tokens:
-            return self._report_failure()
+        """Tell the holder at once, and the listener when the outcome is known. It is idempotent."""
+        if not self.ended.is_set:
+            self._warn_at = clock() + self.ttl
+            self.ended.set()
+            if not self.tokens:
+                self._fail_acquire()
+        awaits_block = self.in_block and not self._expiring and self.reason not in LOSSES
+        if not self.tokens or self._held is not None or awaits_block:
+            return
         self._held = clock() - self._since
-        if self.released and self.keep_until and self.lifetime.reason in (None, TAKEN):
+        if self.released and self.keep_until and self.reason in LOSSES and self.reason != HOLD_LIMIT:
             self.refuted = True
         self._confirming = self.released and self.confirm_release and not self.refuted
         if not self._confirming:
             self._report_end()
 
-    def _report_failure(self) -> None:
+    def _fail_acquire(self) -> None:
+        if not self.muted:
+            outage = self._transport.unavailable(self.ttl, self._healthy_at)
+            self.acquired.fail(self.lost() if self.lifetime.reason else outage)
         name, waited, cause = self.claim.names[0], clock() - self._since, self.acquired.error or self.lost()
         # A copy has no traceback, which would keep the caller's frames alive.
         error = copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause))
         self._transport.events.emit(lambda listener: listener.acquire_failed(name, waited, error))
 
     def _report_end(self) -> None:
-        name, held = self.claim.names[0], self._held
-        if self.refuted or (not self.released and self.lifetime.reason in LOSSES):
+        name, held = self.claim.names[0], self._held or 0.0
+        if self.refuted or (not self.released and (self.reason in LOSSES or not self.closing)):
             error = self.lost()
             self._transport.events.emit(lambda listener: listener.lost(name, held, error))
         else:
@@ -230,8 +298,8 @@ class Session:
             tokens = await self.claim.acquire(self._transport, session_id)
         except Exception as error:
             self.acquired.fail(error)
-            self.close("the acquire failed")
-            return
+            self.lifetime.end(FAILED)
+            return self._check()
         if self.lifetime.remaining():
             self._begin_hold(tokens)
             for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
@@ -245,6 +313,7 @@ class Session:
         waited, self._since = now - self._since, now
         self._give_up_at = now + self.claim.hold_at_most
         self.lifetime.end_at(self._give_up_at, HOLD_LIMIT)
+        self.lease.end_at(self._give_up_at, HOLD_LIMIT)
         if self.claim.hold_at_least and not self.claim.server_keeps_minimum:
             self.keep_until = now + self.claim.hold_at_least
         self.tokens = tokens
@@ -262,12 +331,14 @@ class Session:
             response = await self._transport.call(OPEN_SESSION, request)
         body = response.success()
         self.id, self.ttl = body["session_id"], body["ttl_ms"] / 1000
-        self._extend(response.sent)
+        self._extend(response.sent, response.sent)
         return body["session_id"], response.sent
 
-    def _extend(self, sent: float) -> None:
+    def _extend(self, oldest: float, newest: float) -> None:
+        """Any renewal extends the lease, but the holder relies on the oldest of its locks."""
         before = self.lifetime.until
-        self.lifetime.renewed(sent, self.ttl)
+        self.lease.renewed(newest, self.ttl)
+        self.lifetime.renewed(oldest, self.ttl)
         if self.lifetime.until != before:  # of several locks, another one's renewal may still be failing
             self._healthy_at = clock()
 
@@ -288,14 +359,15 @@ class Session:
         sent = self._renewed[name]
         await self._await_renewal(sent)
         while True:
-            lease = Lease(self.ttl, sent + self.ttl * SAFE_SHARE - clock())
+            until = sent + self.ttl * SAFE_SHARE if self.lifetime.remaining() else self.lease.until
+            lease = Lease(self.ttl, until - clock())
             try:
                 if self.tokens:
                     sent = await self.claim.renew(self._transport, session_id, lease, name, self.tokens[name])
                 else:
                     sent = await renew_session(self._transport, session_id, lease, Rank.WAITER)
             except LockLost as error:
-                return await self._lose(error)
+                return await self._lose(name, error)
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
                 self._transport.record_failure(str(error), error.code)
@@ -303,25 +375,30 @@ class Session:
                 await asyncio.sleep(min(earlier(MAX_RETRY_PAUSE), lease.pace(0)))
                 continue
             self._renewed[name] = sent
-            self._extend(min(self._renewed.values()))
+            self._extend(min(self._renewed.values()), sent)
             await self._await_renewal(sent)
 
-    async def _lose(self, error: LockLost) -> None:
-        """A rejected renewal does not tell a force-release from the end of the lease."""
-        if not self.lifetime.remaining():
-            return
-        self._loss_code, self._lease_gone = error.code, error.code == "session_not_found"
-        self.lifetime.end(TAKEN)
-        if self.tokens and not self._lease_gone:
-            self._diagnosing = True
-            with contextlib.suppress(TimeoutError, Error):
-                async with asyncio.timeout(DIAGNOSIS_TIMEOUT):
-                    response = await self._transport.call(
-                        RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE
-                    )
-                    self._lease_gone = response.gone
-            self._diagnosing = False
+    async def _lose(self, name: str, error: LockLost) -> None:
+        """Tell the holder to stop. Its other locks are renewed until it releases them."""
+        reason = await self._diagnose(error)
+        if self.lease.remaining():
+            self._loss_code = error.code
+            del self._renewed[name]
+            self.lifetime.end(reason)
+            if reason == LEASE_GONE or not self._renewed:
+                self.lease.end(reason)
         self._check()
+
+    async def _diagnose(self, error: LockLost) -> str:
+        """A rejected renewal does not tell a force-release from the end of the lease."""
+        if error.code == "session_not_found" or not self.tokens:
+            return LEASE_GONE
+        with contextlib.suppress(TimeoutError, Error):
+            async with asyncio.timeout(DIAGNOSIS_TIMEOUT):
+                response = await self._transport.call(RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE)
+                if response.gone:
+                    return LEASE_GONE
+        return TAKEN
 
     async def _revoke(self) -> None:
         timeout, began = self._transport.timeout, clock()
@@ -340,18 +417,18 @@ class Session:
             self.revoked.fail(error)
             if isinstance(error, PermissionDenied):
                 await self._keep_revoking()
-        self._forget(self)
+        self._forget()
         self.revoked.succeed(None)
 
     async def _keep_revoking(self) -> None:
         """Spare the next holder the rest of a long TTL after an outage or a denial."""
-        while clock() < self.lifetime.until:
+        while clock() < self.lease.until:
             await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
             with contextlib.suppress(Error):
                 return await self._send_close(Rank.CLEANUP)
 
     async def _send_close(self, rank: Rank) -> None:
-        if self.id is not None and not self.left_to_expire:
+        if self.id is not None:
             await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
             if self.claim.may_have_minimum and (self._aborted or not self.tokens):
                 # No work has started, so another host may run the job. A closed session starts no minimum.

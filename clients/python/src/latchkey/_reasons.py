@@ -1,0 +1,31 @@
+"""Why a holder no longer has its lock. The texts appear in LockLost, and None stands for an expiry."""
+
+from ._errors import Cause
+
+# The program has ended the hold, or has never received the grant.
+RELEASED = "it was released"
+ABANDONED = "its with statement was interrupted"
+FAILED = "the acquire failed"
+INTERRUPTED = "the acquire was interrupted"
+
+# The holder is told to stop, and the lease lasts.
+CLOSED = "the client was closed"
+RESIGNING = "the candidate is resigning"
+LOOP_ENDED = "its event loop has shut down"
+THREAD_BUSY = "its cancelled block may have left a thread running"
+
+# A lock is lost.
+TAKEN = "it was force-released, or its lease ended"
+LEASE_GONE = "its lease ended"
+HOLD_LIMIT = "it was held for hold_at_most"
+
+STOPS = (CLOSED, RESIGNING, LOOP_ENDED, THREAD_BUSY)
+LOSSES = (None, TAKEN, LEASE_GONE, HOLD_LIMIT)
+
+CAUSES: dict[str | None, Cause] = {
+    **dict.fromkeys(STOPS, "closed"),
+    None: "expired",
+    LEASE_GONE: "expired",
+    TAKEN: "taken",
+    HOLD_LIMIT: "hold_limit",
+}
