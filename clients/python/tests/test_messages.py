@@ -1,12 +1,15 @@
 """Errors and warnings name their real cause."""
 
 import contextlib
+import signal
+import subprocess
+import sys
 
 import pytest
 from conftest import PATIENCE, Proxy, eventually
 
 import latchkey
-from latchkey._responses import OPEN_SESSION, TXN
+from latchkey._responses import OPEN_SESSION, RENEW_SESSION, TXN
 
 
 @pytest.mark.parametrize(
@@ -60,3 +63,55 @@ def test_errors_do_not_quote_a_failure_that_was_overcome(endpoint, name):
             client.holders(name)
         assert "long ago" not in str(caught.value)
         assert caught.value.code is None
+
+
+@pytest.mark.parametrize("role", ["holder", "waiter"])
+def test_paused_process_blames_no_endpoint(server, client, name, role):
+    program = """
+import latchkey, sys
+try:
+    with latchkey.Client(sys.argv[1]).lock(sys.argv[2], ttl=2, shared=True) as grant:
+        print("holding", flush=True)
+        grant.wait_lost()
+except latchkey.Error as error:
+    print(error)
+"""
+    command = [sys.executable, "-c", program, server.address, name]
+    with (
+        client.lock(name, shared=role == "holder"),
+        subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child,
+    ):
+        if role == "holder":
+            child.stdout.readline()
+        else:
+            server.await_waiters(name, 1)
+        child.send_signal(signal.SIGSTOP)
+        try:
+            eventually(lambda: len(server.tokens(name)) == 1 and not server.queue(name)["waiters"])
+        finally:
+            child.send_signal(signal.SIGCONT)
+        message = child.stdout.read()
+    assert "the process was paused" in message
+    assert "failure" not in message
+
+
+def test_timeout_in_a_pause_blames_no_endpoint(endpoint, name, monkeypatch):
+    clock, paused = latchkey._transport.clock, []
+    monkeypatch.setattr(latchkey._transport, "clock", lambda: clock() + 600 * any(paused))
+    endpoint.responses[OPEN_SESSION] = lambda _: (paused.append(True), (502, {}))[1]
+    with (
+        latchkey.Client(endpoint.address, request_timeout=1) as client,
+        pytest.raises(latchkey.Unavailable, match="the process was paused"),
+    ):
+        client.acquire(name)
+
+
+def test_failed_diagnosis_claims_no_force_release(server, endpoint, name, fast_renewals):
+    with latchkey.Client(endpoint.address) as client:
+        grant = client.acquire(name, ttl=600)
+        endpoint.responses[RENEW_SESSION] = 502, {}
+        server.post("/api/v1/sessions/close", session_id=grant._session.id)
+        assert grant.wait_lost(PATIENCE)
+        with pytest.raises(latchkey.LockLost) as caught:
+            grant.check()
+    assert caught.value.cause == "expired"

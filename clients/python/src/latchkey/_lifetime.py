@@ -64,3 +64,32 @@ class Lifetime:
         if self.remaining():
             self.reason = reason
             self._over = True
+
+
+class Pauses:
+    """Notices from a late timer that the background thread did not run. Any thread may call `explain`."""
+
+    def __init__(self) -> None:
+        self._due = math.inf
+        self._longest = 0.0, 0.0  # the start and end of the longest recent delay, by clock()
+
+    def expect(self, delay: float) -> None:
+        self._due = clock() + delay
+
+    def record(self, since: float) -> None:
+        """Record how late the timer is. A delay that ended before `since` no longer matters."""
+        (start, end), now = self._longest, clock()
+        if end < since or now - self._due > end - start:
+            self._longest = min(self._due, now), now
+        self._due = math.inf
+
+    def explain(self, since: float, until: float) -> str | None:
+        """Describe a pause that took more than a quarter of the time between two readings of clock()."""
+        for start, end in (self._due, clock()), self._longest:
+            if min(end, until) - max(start, since) > (until - since) / 4:
+                return describe_pause(end - start)
+        return None
+
+
+def describe_pause(seconds: float) -> str:
+    return f"the process was paused, or its background thread did not run, for at least {seconds:.1f} s"

@@ -17,15 +17,17 @@ THREAD_BUSY = "its cancelled block may have left a thread running"
 # A lock is lost.
 TAKEN = "it was force-released, or its lease ended"
 LEASE_GONE = "its lease ended"
+UNDIAGNOSED = "its lease ended or it was force-released; the cluster did not tell in time which"
 HOLD_LIMIT = "it was held for hold_at_most"
 
 STOPS = (CLOSED, RESIGNING, LOOP_ENDED, THREAD_BUSY)
-LOSSES = (None, TAKEN, LEASE_GONE, HOLD_LIMIT)
+LOSSES = (None, TAKEN, LEASE_GONE, UNDIAGNOSED, HOLD_LIMIT)
 
 CAUSES: dict[str | None, Cause] = {
     **dict.fromkeys(STOPS, "closed"),
     None: "expired",
     LEASE_GONE: "expired",
+    UNDIAGNOSED: "expired",
     TAKEN: "taken",
     HOLD_LIMIT: "hold_limit",
 }

@@ -18,7 +18,7 @@ from ._claim import Claim, Tokens, renew_session
 from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
 from ._keys import hold_keys
-from ._lifetime import SAFE_SHARE, Lifetime, clock
+from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
 from ._reasons import (
     ABANDONED,
@@ -33,6 +33,7 @@ from ._reasons import (
     RELEASED,
     STOPS,
     TAKEN,
+    UNDIAGNOSED,
 )
 from ._responses import CLOSE_SESSION, DELETE_RANGE, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
@@ -46,8 +47,9 @@ MAX_RENEWAL_INTERVAL = 4.0
 CHECK_INTERVAL = 1.0
 # Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
 NOTICE_TIMEOUT = 1.0
-# Seconds for which the notice of a loss waits for its cause.
+# Seconds for which the notice of a loss waits for its cause, and the most that a high latency adds.
 DIAGNOSIS_TIMEOUT = 0.25
+MAX_DIAGNOSIS_LATENCY = 0.5
 
 
 def until_check() -> float:
@@ -91,6 +93,7 @@ class Session:
         self._loss_code: str | None = None
         self._renewed: dict[str, float] = {}  # when the last renewal of each remaining name was sent
         self._healthy_at = self._since  # when the lease was last extended; earlier failures explain no loss
+        self._pauses = Pauses()
         self._client_closed = self._expiring = self._aborted = self._revoking = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
@@ -164,7 +167,17 @@ class Session:
             self._tasks.append(self.engine.spawn(self._acquire()))
         self._check()
 
+    def _lease_began(self) -> float:
+        """Return when the last successful renewal was sent."""
+        return self.lease.until - self.ttl * SAFE_SHARE
+
+    def _explain_pause(self) -> str | None:
+        pause = self._pauses.explain(self._lease_began(), self.lease.until)
+        return pause and f"its lease was not renewed in time, because {pause}"
+
     def _explain_expiry(self) -> str:
+        if pause := self._explain_pause():
+            return pause
         failure, _ = self._transport.failure_since(self._healthy_at)
         return f"its lease was not renewed in time; last failure: {failure}"
 
@@ -186,6 +199,7 @@ class Session:
             self._timer.cancel()
         if self._revoking:
             return
+        self._pauses.record(self._lease_began())
         self._check_holder()
         if (closing := self.closing) or self._expiring:
             self.tether.untie()
@@ -195,7 +209,8 @@ class Session:
         if not working:
             self._announce_end()
         if working or (renewing and self.tokens):
-            return self._check_in(working or renewing)
+            delay = self._check_in(min(working or renewing, self.ttl / RENEWALS_PER_TTL))
+            return self._pauses.expect(delay)
         for task in self._tasks:
             task.cancel()
         if closing or not self.tokens or self._overdue():
@@ -208,9 +223,10 @@ class Session:
         if self._revoking or self._expiring or not self.in_block:
             self.settled.set()
 
-    def _check_in(self, seconds: float) -> None:
-        delay = CHECK_INTERVAL if self._leaked_checks == 1 else until_check()
-        self._timer = self.engine.loop.call_later(min(seconds, delay), self._check)
+    def _check_in(self, latest: float) -> float:
+        delay = min(latest, CHECK_INTERVAL if self._leaked_checks == 1 else until_check())
+        self._timer = self.engine.loop.call_later(delay, self._check)
+        return delay
 
     def _check_holder(self) -> None:
         label, exit_skipped = self.claim.label, self.tether.exit_skipped
@@ -274,12 +290,16 @@ class Session:
 
     def _fail_acquire(self) -> None:
         if not self.muted:
-            outage = self._transport.unavailable(self.ttl, self._healthy_at)
-            self.acquired.fail(self.lost() if self.lifetime.reason else outage)
+            self.acquired.fail(self.lost() if self.lifetime.reason else self._expired_wait())
         name, waited, cause = self.claim.names[0], clock() - self._since, self.acquired.error or self.lost()
         # A copy has no traceback, which would keep the caller's frames alive.
         error = copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause))
         self._transport.events.emit(lambda listener: listener.acquire_failed(name, waited, error))
+
+    def _expired_wait(self) -> Unavailable:
+        if pause := self._explain_pause():
+            return Unavailable(f"the wait for {self.claim.label} has ended: {pause}")
+        return self._transport.unavailable(self.ttl, self._healthy_at)
 
     def _report_end(self) -> None:
         name, held = self.claim.names[0], self._held or 0.0
@@ -297,7 +317,8 @@ class Session:
             self._check()
             tokens = await self.claim.acquire(self._transport, session_id)
         except Exception as error:
-            self.acquired.fail(error)
+            if self.lifetime.remaining():  # otherwise the error follows from the end of the lifetime
+                self.acquired.fail(error)
             self.lifetime.end(FAILED)
             return self._check()
         if self.lifetime.remaining():
@@ -393,18 +414,21 @@ class Session:
         """A rejected renewal does not tell a force-release from the end of the lease."""
         if error.code == "session_not_found" or not self.tokens:
             return LEASE_GONE
+        latency = min(2 * self._transport.pacing.latency, MAX_DIAGNOSIS_LATENCY)
         with contextlib.suppress(TimeoutError, Error):
-            async with asyncio.timeout(DIAGNOSIS_TIMEOUT):
+            async with asyncio.timeout(DIAGNOSIS_TIMEOUT + latency):
                 response = await self._transport.call(RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE)
-                if response.gone:
-                    return LEASE_GONE
-        return TAKEN
+            if response.gone:
+                return LEASE_GONE
+            response.success()
+            return TAKEN
+        return UNDIAGNOSED
 
     async def _revoke(self) -> None:
-        timeout, began = self._transport.timeout, clock()
         if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
+        timeout, began = self._transport.timeout, clock()
         try:
             async with asyncio.timeout(timeout):
                 if self._confirming:

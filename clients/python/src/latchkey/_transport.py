@@ -16,7 +16,7 @@ from ._credentials import Callback, Credentials, Login
 from ._endpoint import Endpoint
 from ._engine import Engine
 from ._errors import Error, PermissionDenied, Unavailable
-from ._lifetime import clock
+from ._lifetime import clock, describe_pause
 from ._listener import Events, Listener
 from ._pacing import MAX_PATIENCE, Lease, earlier
 from ._responses import LOGIN, TXN, Json, Response, is_genuine
@@ -24,6 +24,8 @@ from ._tls import ContextSource
 
 # Seconds without a response until a login may be repeated, at first. Each costs the server a bcrypt.
 LOGIN_INTERVAL = 1.0
+# A timeout that fires so many seconds late says nothing about the endpoints.
+LATE_TIMEOUT = 1.0
 
 
 @dataclass(frozen=True)
@@ -153,6 +155,8 @@ class Transport:
         return (self.last_failure, self._last_code) if self._failed_at >= began else ("no response", None)
 
     def unavailable(self, seconds: float, began: float) -> Unavailable:
+        if (late := clock() - began - seconds) > LATE_TIMEOUT:
+            return Unavailable(f"the request was not completed within {seconds:g} s: {describe_pause(late)}")
         failure, code = self.failure_since(began)
         message = f"no endpoint completed the request within {seconds:g} s; last failure: {failure}"
         return Unavailable(message)._with_code(code)
