@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim, check_seconds
+from ._cleanup import Cleanups
 from ._closing import await_settled, await_stop
 from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
@@ -102,6 +103,7 @@ class Core:
     def __init__(self, settings: Settings) -> None:
         self.engine = current_engine()
         self.transport = Transport(self.engine, settings)
+        self._cleanups = Cleanups(self.transport)
         # Only the background thread changes these. Other threads read a copy.
         self.sessions: set[Session] = set()
         self._calls: set[asyncio.Task[None]] = set()
@@ -114,7 +116,7 @@ class Core:
         """Start a session, and close it if the caller leaves the context by an exception."""
         if isinstance(claim, LockRequest):
             claim.nest_in(self._blocking(claim, tether.caller))
-        session = Session(self.transport, claim, tether, self._forget)
+        session = Session(self.transport, self._cleanups, claim, tether, self._forget)
         try:
             self.engine.submit(lambda: self._start(session))
             yield session
@@ -150,7 +152,7 @@ class Core:
         self._closed = True
         for task in self._calls:
             task.cancel()
-        sessions = self.sessions.copy()
+        sessions, deadline = self.sessions.copy(), clock() + self.transport.timeout
         for session in sessions:
             session.client_closed()
         for candidate in self.candidates.copy():
@@ -158,6 +160,7 @@ class Core:
         try:
             await await_stop(sessions, closer)
         finally:
+            await self._cleanups.close(deadline)
             await self.transport.close()
 
     async def exit(self) -> None:
@@ -171,6 +174,7 @@ class Core:
                 session.client_closed()
         for session in self.sessions.copy():
             await session.settled.wait_async_for(session.keep_until - clock())
+        deadline = clock() + EXIT_TIMEOUT
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(EXIT_TIMEOUT):
                 await await_settled(terms + [one for one in self.sessions if one.revokes])
@@ -178,6 +182,7 @@ class Core:
             self.engine.warn(
                 "a candidate has not resigned before the exit; its successor waits for the lease"
             )
+        await self._cleanups.close(deadline)
         await self.transport.events.close()
 
     def _blocking(self, request: LockRequest, caller: Caller) -> Iterator[Hold]:

@@ -96,7 +96,7 @@ class Decorator:
                 try:
                     resume, value = generator.send, None
                     while True:
-                        grant.check()
+                        grant._session.check_start()
                         try:
                             with providing(grant):
                                 item = resume(value)

@@ -24,10 +24,8 @@ class Interruption:
         self._entered = False
 
     def __enter__(self) -> None:
+        self._session.check_start()
         self._lookout.on_end = self._on_end
-        if not self._session.lifetime.remaining():
-            self._lookout.on_end = None
-            raise self._session.lost()
         self._entered = True
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:

@@ -36,6 +36,7 @@ class AsyncLock(AsyncBlock):
             self._interruption = GeneratorInterruption(lookout, owner) if owner else Interruption(lookout)
             self._interruption.__enter__()
         except BaseException as error:
+            grant._session.abort()
             await super()._leave(grant._start_release(), error)
             raise
         return grant

@@ -130,7 +130,7 @@ class LockRequest(Claim):
         body, least = self._body | {"session_id": session_id}, math.ceil(self.hold_at_least * 1000)
         self.may_have_minimum = least > 0
         response = await self._send(transport, body | {"hold_at_least_ms": least} if least else body)
-        self.may_have_minimum &= response.status not in (400, 409)
+        self.may_have_minimum &= response.status not in (400, 409) and not response.denied
         if response.status == 400 and response.body.get("field") == "hold_at_least_ms":
             response = await self._send(transport, body)
         if response.status != 200:

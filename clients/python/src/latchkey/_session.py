@@ -15,9 +15,9 @@ from collections.abc import Callable
 
 from ._calls import Rank
 from ._claim import Claim, Tokens, renew_session
+from ._cleanup import Cleanups
 from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
-from ._keys import hold_keys
 from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
 from ._reasons import (
@@ -35,7 +35,7 @@ from ._reasons import (
     TAKEN,
     UNDIAGNOSED,
 )
-from ._responses import CLOSE_SESSION, DELETE_RANGE, OPEN_SESSION, RENEW_SESSION, VALIDATE
+from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
 
@@ -64,9 +64,14 @@ class Session:
     """
 
     def __init__(
-        self, transport: Transport, claim: Claim, tether: Tether, forget: Callable[["Session"], None]
+        self,
+        transport: Transport,
+        cleanups: Cleanups,
+        claim: Claim,
+        tether: Tether,
+        forget: Callable[["Session"], None],
     ) -> None:
-        self._transport, self._on_forget = transport, forget
+        self._transport, self._cleanups, self._on_forget = transport, cleanups, forget
         self.engine, self.claim, self.tether = transport.engine, claim, tether
         self.id: str | None = None
         self.ttl = claim.ttl  # the server's, once the session is open
@@ -94,7 +99,7 @@ class Session:
         self._renewed: dict[str, float] = {}  # when the last renewal of each remaining name was sent
         self._healthy_at = self._since  # when the lease was last extended; earlier failures explain no loss
         self._pauses = Pauses()
-        self._client_closed = self._expiring = self._aborted = self._revoking = False
+        self._client_closed = self._expiring = self._aborted = self._revoking = self._started = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
@@ -144,6 +149,14 @@ class Session:
         """Close a session under which no work has started, so that `hold_at_least` does not apply."""
         self._aborted = True
         self._close(reason)
+
+    def check_start(self) -> None:
+        """Raise LockLost unless a block may start or resume its work. Unstarted work has no minimum."""
+        if not self.lifetime.remaining():
+            if not self._started:
+                self.abort()
+            raise self.lost()
+        self._started = True
 
     def client_closed(self) -> None:
         self._client_closed = True
@@ -215,7 +228,7 @@ class Session:
             task.cancel()
         if closing or not self.tokens or self._overdue():
             self._revoking = True
-            self.engine.spawn(self._revoke())
+            self.engine.spawn(self._revoke(self._start_cleanup()))
         elif clock() < self.lease.until + self.ttl:
             self._check_in(self._give_up_at - clock())
         else:  # the lease has expired
@@ -312,6 +325,7 @@ class Session:
     async def _acquire(self) -> None:
         first, *others = self.claim.names
         try:
+            await self._cleanups.admit(self.claim)
             session_id, self._renewed[first] = await self._open()
             self._tasks.append(self.engine.spawn(self._renew(session_id, first)))
             self._check()
@@ -424,7 +438,13 @@ class Session:
             return TAKEN
         return UNDIAGNOSED
 
-    async def _revoke(self) -> None:
+    def _start_cleanup(self) -> asyncio.Task[None] | None:
+        """It must start before the caller can retry, because the retry has to wait for it."""
+        if self.id is not None and self.claim.may_have_minimum and (self._aborted or not self.tokens):
+            return self._cleanups.start(self.claim, self.id)
+        return None
+
+    async def _revoke(self, cleanup: asyncio.Task[None] | None) -> None:
         if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
@@ -433,10 +453,14 @@ class Session:
             async with asyncio.timeout(timeout):
                 if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
-                await self._send_close(Rank.RELEASE)
+                if cleanup is None:
+                    await self._send_close(Rank.RELEASE)
+                else:
+                    await asyncio.wait([cleanup])  # it closes the session too, and logs its own failure
         except (TimeoutError, Unavailable):
             self.revoked.fail(self._transport.unavailable(timeout, began))
-            await self._keep_revoking()
+            if cleanup is None:
+                await self._keep_revoking()
         except Exception as error:
             self.revoked.fail(error)
             if isinstance(error, PermissionDenied):
@@ -454,10 +478,6 @@ class Session:
     async def _send_close(self, rank: Rank) -> None:
         if self.id is not None:
             await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
-            if self.claim.may_have_minimum and (self._aborted or not self.tokens):
-                # No work has started, so another host may run the job. A closed session starts no minimum.
-                for name in self.claim.names:
-                    await self._transport.call(DELETE_RANGE, hold_keys(name, self.id), rank)
 
     async def _confirm(self, timeout: float) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
