@@ -13,6 +13,7 @@ def current_grant(name: str | None = None) -> Grant | AsyncGrant:
     """Return the grant of the innermost running function that `lock` or `skip_if_busy` decorates.
 
     With a name, return the innermost such grant of that lock. Raise LookupError if there is none.
+    It also works in the tasks that the function starts, and in `asyncio.to_thread`.
     """
     for grant in _grants.get():
         if name is None or name in grant.tokens:

@@ -35,7 +35,7 @@ class Deadlock(Error):
 class LockLost(Error):
     """The lock or queue entry was released or force-released, may have expired, or its client closed."""
 
-    # Why a held lock was lost. It is None if the application gave the lock up.
+    # Why a holder has to stop. It is None if the application gave the lock up.
     cause: Cause | None = None
 
 

@@ -39,6 +39,7 @@ def check_fence(cursor: Cursor, resource: str, token: int) -> None:
 
     Call it before the transaction reads or writes the resource, and roll back after any exception.
     The resource's row stays locked until the transaction ends. FENCE_MIGRATION creates the table.
+    If the connection is in autocommit mode and has no open transaction, raise ValueError.
     """
     if not isinstance(resource, str):
         raise TypeError(f"resource must be a str, not {type(resource).__name__}")

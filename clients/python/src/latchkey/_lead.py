@@ -52,7 +52,7 @@ async def lead_async(
 
 
 def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Exception) -> bool:
-    """Report whether the error stems from a loss or an outage. The next campaign fails on a closed client."""
+    """Report whether the error stems from a loss or an outage. A closed client fails the next campaign."""
     if client._closed and isinstance(error, LockLost):
         return False
     if grant is None:

@@ -18,6 +18,18 @@ class Listener:
     """Receives the events of a client. Override the methods that you need.
 
     One thread calls them in order. `name` is a grant's `name`, and times are in seconds.
+    This listener exports the waits with the package `prometheus_client`:
+
+        WAIT = Histogram("lock_wait_seconds", "Time spent waiting for a lock", ["outcome"])
+
+        class Metrics(latchkey.Listener):
+            def acquired(self, name, waited):
+                WAIT.labels("acquired").observe(waited)
+
+            def acquire_failed(self, name, waited, error):
+                WAIT.labels("failed").observe(waited)
+
+        client = latchkey.Client(listener=Metrics())
     """
 
     def acquired(self, name: str, waited: float, /) -> None:
