@@ -16,7 +16,7 @@ import httpx
 import pytest
 
 import latchkey
-from latchkey import _listener, _session, _transport
+from latchkey import _listener, _renewer, _session, _transport
 from latchkey._responses import ACQUIRE
 
 PATIENCE = 60
@@ -249,7 +249,7 @@ def name():
 @pytest.fixture
 def fast_renewals(monkeypatch):
     """Makes a client notice a force-release at once."""
-    monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 0.02)
+    monkeypatch.setattr(_renewer, "MAX_RENEWAL_INTERVAL", 0.02)
 
 
 @pytest.fixture
@@ -267,7 +267,7 @@ def listener(monkeypatch):
 @pytest.fixture
 def no_renewals(monkeypatch):
     """Keeps a client with a long TTL from noticing a force-release by a renewal."""
-    monkeypatch.setattr(_session, "MAX_RENEWAL_INTERVAL", 3600)
+    monkeypatch.setattr(_renewer, "MAX_RENEWAL_INTERVAL", 3600)
 
 
 @pytest.fixture(scope="session")

@@ -9,11 +9,11 @@ import gevent
 from gevent import monkey
 
 import latchkey
-from latchkey import _session
+from latchkey import _renewer
 
 ENDPOINT, LOCK = os.environ["ENDPOINT"], os.environ["LOCK"]
 
-_session.MAX_RENEWAL_INTERVAL = 0.05
+_renewer.MAX_RENEWAL_INTERVAL = 0.05
 client = latchkey.Client(ENDPOINT)
 kept = []
 # With --preload, the client is used before and after the patching, and then the process forks.

@@ -49,7 +49,7 @@ def test_block_keeps_its_lock_until_it_exits(server, name, listener):
 
 @pytest.mark.parametrize("cause", ["expired", "taken", "hold_limit"])
 def test_loss_after_the_close_is_the_result(server, proxy, name, listener, cause, monkeypatch):
-    monkeypatch.setattr("latchkey._session.DIAGNOSIS_TIMEOUT", PATIENCE)
+    monkeypatch.setattr("latchkey._renewer.DIAGNOSIS_TIMEOUT", PATIENCE)
     client = latchkey.Client(proxy.address, listener=listener)
     options = {"expired": {"ttl": 2}, "hold_limit": {"hold_at_most": 2}}.get(cause, {})
     with pytest.raises(latchkey.LockLost) as caught, client.lock(name, **options) as grant:

@@ -26,7 +26,7 @@ def test_server(server, client, name, fast_renewals):
 
 @pytest.mark.parametrize("cause", ["taken", "expired", "hold_limit", None])
 def test_cause_of_a_loss(server, client, name, fast_renewals, monkeypatch, cause):
-    monkeypatch.setattr("latchkey._session.DIAGNOSIS_TIMEOUT", PATIENCE)
+    monkeypatch.setattr("latchkey._renewer.DIAGNOSIS_TIMEOUT", PATIENCE)
     grant = client.acquire(name, ttl=600, hold_at_most=1 if cause == "hold_limit" else None)
     if cause == "taken":
         server.force_release(name, grant.token)

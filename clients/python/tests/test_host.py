@@ -16,9 +16,9 @@ import latchkey
 
 PRELUDE = """
 import asyncio, latchkey, logging, os, resource, socket, sys, threading, time
-from latchkey import _connections, _session, _waiting
+from latchkey import _connections, _renewer, _waiting
 address, name = sys.argv[1].replace("127.0.0.1", "localhost"), sys.argv[2]
-_session.MAX_RENEWAL_INTERVAL = 0.05
+_renewer.MAX_RENEWAL_INTERVAL = 0.05
 _connections.IDLE_TIMEOUT = 0  # each renewal has to connect
 
 def is_renewed(grant):
@@ -114,7 +114,7 @@ def test_waiters_leave_descriptors_to_the_application(server, name, limit):
     program = """
 import collections, json, urllib.request
 limit_descriptors(int(sys.argv[3]))
-_session.MAX_RENEWAL_INTERVAL, _connections.IDLE_TIMEOUT = 4, 10
+_renewer.MAX_RENEWAL_INTERVAL, _connections.IDLE_TIMEOUT = 4, 10
 _waiting.REFRESH_INTERVAL = _waiting.VISIT_INTERVAL = 1
 attempts, start = collections.Counter(), _waiting.Waiting._start
 _waiting.Waiting._start = lambda self, use: (attempts.update([self]), start(self, use))[1]

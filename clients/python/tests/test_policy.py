@@ -16,8 +16,8 @@ from latchkey._calls import MAX_CALLS, Calls, Rank
 from latchkey._endpoint import parse_endpoints
 from latchkey._engine import Engine
 from latchkey._pacing import Lease, Pacing
+from latchkey._renewer import Renewer
 from latchkey._responses import LOGIN, VALIDATE, Response
-from latchkey._session import Session
 from latchkey._transport import Settings, Transport
 from latchkey._waiting import Waiting
 
@@ -85,7 +85,7 @@ def model(request, monkeypatch):
     with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(time)) as runner:
         engine.loop = runner.get_loop()
         engine.loop.time = lambda: time.now
-        for module in "_transport", "_waiting", "_session", "_credentials":
+        for module in "_transport", "_waiting", "_renewer", "_credentials":
             monkeypatch.setattr(f"latchkey.{module}.clock", engine.loop.time)
         yield Model(engine)
 
@@ -265,10 +265,10 @@ async def test_foreign_endpoint_gets_no_token(model):
 )
 @virtual
 async def test_renewal_schedule(model, ttl, took, granted, due):
-    session = types.SimpleNamespace(ttl=ttl, tokens={}, _since=granted)
+    session = types.SimpleNamespace(ttl=ttl, tokens={}, _granted_at=granted)
     model.engine.loop.call_at(granted, session.tokens.update, {"lock": 1})
     await asyncio.sleep(took)
-    await Session._await_renewal(session, 0)
+    await Renewer._await_renewal(session, 0)
     assert due - 0.6 < model.now() < due
 
 

@@ -9,7 +9,7 @@ import pytest
 from conftest import PATIENCE, eventually
 
 import latchkey
-from latchkey import _calls, _lifetime, _responses, _session, _transport, _waiting
+from latchkey import _calls, _lifetime, _renewer, _responses, _session, _transport, _waiting
 
 
 @pytest.fixture
@@ -140,7 +140,7 @@ def test_timeout_of_a_waiter_whose_attempt_was_lost(endpoint, client, name, stal
 
 def test_session_that_was_opened_during_an_outage_is_replaced(endpoint, name, monkeypatch):
     clock, skipped = _lifetime.clock, []
-    for module in _lifetime, _session, _transport:
+    for module in _lifetime, _renewer, _session, _transport:
         monkeypatch.setattr(module, "clock", lambda: clock() + sum(skipped))
     endpoint.responses[_responses.OPEN_SESSION] = lambda _: None if skipped else skipped.append(600)
     with latchkey.Client(endpoint.address) as client:

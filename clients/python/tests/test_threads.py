@@ -5,7 +5,7 @@ from conftest import run_program
 
 PRELUDE = """
 import _thread, asyncio, gc, latchkey, os, sys, time
-from latchkey import _connections, _core, _listener, _session
+from latchkey import _connections, _core, _listener, _renewer
 address, name = sys.argv[1].replace("127.0.0.1", "localhost"), sys.argv[2]
 _core.FLUSH_TIMEOUT = _listener.FLUSH_TIMEOUT = 30
 
@@ -48,7 +48,7 @@ grant.release()
 
 def test_thread_limit(guarded, name):
     program = """
-_session.MAX_RENEWAL_INTERVAL, _connections.MAX_IDLE = 0.02, 0
+_renewer.MAX_RENEWAL_INTERVAL, _connections.MAX_IDLE = 0.02, 0
 IMPOSSIBLE = 1 << 60  # unlike RLIMIT_NPROC, this stack size also stops root from starting threads
 _thread.stack_size(IMPOSSIBLE)
 try:

@@ -14,12 +14,12 @@ import math
 from collections.abc import Callable
 
 from ._calls import Rank
-from ._claim import Claim, Tokens, renew_session
+from ._claim import Claim, Tokens
 from ._cleanup import Cleanups
 from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
-from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
-from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
+from ._lifetime import Lifetime, clock
+from ._pacing import MAX_RETRY_PAUSE, earlier
 from ._reasons import (
     ABANDONED,
     CAUSES,
@@ -27,29 +27,21 @@ from ._reasons import (
     FAILED,
     HOLD_LIMIT,
     INTERRUPTED,
-    LEASE_GONE,
     LOOP_ENDED,
     LOSSES,
     RELEASED,
     STOPS,
     TAKEN,
-    UNDIAGNOSED,
 )
-from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION, VALIDATE
+from ._renewer import RENEWALS_PER_TTL, Renewer
+from ._responses import CLOSE_SESSION, VALIDATE
 from ._tether import Tether
 from ._transport import Transport
 
-# After a quarter of the TTL and an outage of 55%, 15% remain for a renewal to get through.
-RENEWALS_PER_TTL = 4
-# Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
-MAX_RENEWAL_INTERVAL = 4.0
 # Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
 CHECK_INTERVAL = 1.0
 # Seconds for which the release after `hold_at_most` waits for a blocked event loop to cancel the holder.
 NOTICE_TIMEOUT = 1.0
-# Seconds for which the notice of a loss waits for its cause, and the most that a high latency adds.
-DIAGNOSIS_TIMEOUT = 0.25
-MAX_DIAGNOSIS_LATENCY = 0.5
 
 
 def until_check() -> float:
@@ -73,12 +65,10 @@ class Session:
     ) -> None:
         self._transport, self._cleanups, self._on_forget = transport, cleanups, forget
         self.engine, self.claim, self.tether = transport.engine, claim, tether
-        self.id: str | None = None
-        self.ttl = claim.ttl  # the server's, once the session is open
-        self.tokens: Tokens = {}
         # Invariant: `lease` does not end before `lifetime`.
         self.lifetime = Lifetime()  # the holder may work while it lasts
         self.lease = Lifetime()  # the client renews while it lasts
+        self._renewer = Renewer(transport, claim, self.lifetime, self.lease, self._check)
         self.acquired = Result[Tokens]()
         self.ended = Flag()  # set when the holder is told to stop
         self.settled = Flag()  # set when the client neither renews nor waits for a block
@@ -95,16 +85,24 @@ class Session:
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
         self._warn_at = math.inf  # the next warning about a holder that does not stop, by clock()
         self._since = clock()  # the start of the wait, and then of the hold
-        self._loss_code: str | None = None
-        self._renewed: dict[str, float] = {}  # when the last renewal of each remaining name was sent
-        self._healthy_at = self._since  # when the lease was last extended; earlier failures explain no loss
-        self._pauses = Pauses()
         self._client_closed = self._expiring = self._aborted = self._revoking = self._started = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def id(self) -> str | None:
+        return self._renewer.id
+
+    @property
+    def ttl(self) -> float:
+        return self._renewer.ttl
+
+    @property
+    def tokens(self) -> Tokens:
+        return self._renewer.tokens
 
     @property
     def in_block(self) -> bool:
@@ -124,7 +122,7 @@ class Session:
 
     def renews(self, name: str) -> bool:
         """Report whether the client keeps the lock of this name until the program releases it."""
-        return name in self._renewed and bool(self.lease.remaining()) and not (self.closing or self._expiring)
+        return self._renewer.renews(name) and not (self.closing or self._expiring)
 
     def stop(self, reason: str) -> None:
         """Tell the holder to stop, and keep renewing."""
@@ -171,28 +169,14 @@ class Session:
         if reason in STOPS and self.tokens:
             error = kind(f"the holder of {self.claim.label} was told to stop: {reason}")
         else:
-            error = kind(f"{self.claim.label} is not held: {reason or self._explain_expiry()}")
+            error = kind(f"{self.claim.label} is not held: {reason or self._renewer.explain_expiry()}")
         error.cause = CAUSES.get(reason)
-        return error._with_code(self._loss_code)
+        return error._with_code(self._renewer.loss_code)
 
     def start(self) -> None:
         if self.lifetime.remaining():
             self._tasks.append(self.engine.spawn(self._acquire()))
         self._check()
-
-    def _lease_began(self) -> float:
-        """Return when the last successful renewal was sent."""
-        return self.lease.until - self.ttl * SAFE_SHARE
-
-    def _explain_pause(self) -> str | None:
-        pause = self._pauses.explain(self._lease_began(), self.lease.until)
-        return pause and f"its lease was not renewed in time, because {pause}"
-
-    def _explain_expiry(self) -> str:
-        if pause := self._explain_pause():
-            return pause
-        failure, _ = self._transport.failure_since(self._healthy_at)
-        return f"its lease was not renewed in time; last failure: {failure}"
 
     def _close(self, reason: str) -> None:
         """End the lifetime at `keep_until`, then revoke the lease. It is idempotent."""
@@ -212,7 +196,7 @@ class Session:
             self._timer.cancel()
         if self._revoking:
             return
-        self._pauses.record(self._lease_began())
+        self._renewer.record_pause()
         self._check_holder()
         if (closing := self.closing) or self._expiring:
             self.tether.untie()
@@ -223,7 +207,7 @@ class Session:
             self._announce_end()
         if working or (renewing and self.tokens):
             delay = self._check_in(min(working or renewing, self.ttl / RENEWALS_PER_TTL))
-            return self._pauses.expect(delay)
+            return self._renewer.pauses.expect(delay)
         for task in self._tasks:
             task.cancel()
         if closing or not self.tokens or self._overdue():
@@ -303,16 +287,11 @@ class Session:
 
     def _fail_acquire(self) -> None:
         if not self.muted:
-            self.acquired.fail(self.lost() if self.lifetime.reason else self._expired_wait())
+            self.acquired.fail(self.lost() if self.lifetime.reason else self._renewer.expired_wait())
         name, waited, cause = self.claim.names[0], clock() - self._since, self.acquired.error or self.lost()
         # A copy has no traceback, which would keep the caller's frames alive.
         error = copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause))
         self._transport.events.emit(lambda listener: listener.acquire_failed(name, waited, error))
-
-    def _expired_wait(self) -> Unavailable:
-        if pause := self._explain_pause():
-            return Unavailable(f"the wait for {self.claim.label} has ended: {pause}")
-        return self._transport.unavailable(self.ttl, self._healthy_at)
 
     def _report_end(self) -> None:
         name, held = self.claim.names[0], self._held or 0.0
@@ -326,8 +305,8 @@ class Session:
         first, *others = self.claim.names
         try:
             await self._cleanups.admit(self.claim)
-            session_id, self._renewed[first] = await self._open()
-            self._tasks.append(self.engine.spawn(self._renew(session_id, first)))
+            session_id = await self._renewer.open()
+            self._tasks.append(self.engine.spawn(self._renewer.renew(session_id, first)))
             self._check()
             tokens = await self.claim.acquire(self._transport, session_id)
         except Exception as error:
@@ -338,8 +317,7 @@ class Session:
         if self.lifetime.remaining():
             self._begin_hold(tokens)
             for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
-                self._renewed[name] = self._renewed[first]
-                self._tasks.append(self.engine.spawn(self._renew(session_id, name)))
+                self._tasks.append(self.engine.spawn(self._renewer.renew(session_id, name)))
             self.acquired.succeed(tokens)
             self._check()
 
@@ -351,92 +329,8 @@ class Session:
         self.lease.end_at(self._give_up_at, HOLD_LIMIT)
         if self.claim.hold_at_least and not self.claim.server_keeps_minimum:
             self.keep_until = now + self.claim.hold_at_least
-        self.tokens = tokens
+        self._renewer.hold(tokens, now)
         self._transport.events.emit(lambda listener: listener.acquired(name, waited))
-
-    async def _open(self) -> tuple[str, float]:
-        # A repeated attempt opens an extra session, which expires unused.
-        request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
-        response = await self._transport.call(OPEN_SESSION, request, Rank.INITIAL)
-        if response.status == 400:  # an older server cannot place the session on the lock's shard
-            del request["lock_key"]
-            response = await self._transport.call(OPEN_SESSION, request)
-        if clock() > response.sent + response.success()["ttl_ms"] / 1000 / 2:
-            # An outage has delayed the response, and used up most of the lease.
-            response = await self._transport.call(OPEN_SESSION, request)
-        body = response.success()
-        self.id, self.ttl = body["session_id"], body["ttl_ms"] / 1000
-        self._extend(response.sent, response.sent)
-        return body["session_id"], response.sent
-
-    def _extend(self, oldest: float, newest: float) -> None:
-        """Any renewal extends the lease, but the holder relies on the oldest of its locks."""
-        before = self.lifetime.until
-        self.lease.renewed(newest, self.ttl)
-        self.lifetime.renewed(oldest, self.ttl)
-        if self.lifetime.until != before:  # of several locks, another one's renewal may still be failing
-            self._healthy_at = clock()
-
-    async def _await_renewal(self, sent: float) -> None:
-        """Return when the next renewal is due. A slow server gets fewer, as far as the contract allows."""
-        took, interval = clock() - sent, earlier(MAX_RENEWAL_INTERVAL)
-        latest = sent + earlier(self.ttl / RENEWALS_PER_TTL)
-        while True:
-            if self.tokens:
-                start = max(sent + min(took, MAX_RENEWAL_INTERVAL / 4), self._since)
-            else:
-                start = sent + 2 * took  # the grant may be on its way
-            if (left := min(start + interval, latest) - clock()) <= 0:
-                return
-            await asyncio.sleep(min(left, MAX_RENEWAL_INTERVAL))
-
-    async def _renew(self, session_id: str, name: str) -> None:
-        sent = self._renewed[name]
-        await self._await_renewal(sent)
-        while True:
-            until = sent + self.ttl * SAFE_SHARE if self.lifetime.remaining() else self.lease.until
-            lease = Lease(self.ttl, until - clock())
-            try:
-                if self.tokens:
-                    sent = await self.claim.renew(self._transport, session_id, lease, name, self.tokens[name])
-                else:
-                    sent = await renew_session(self._transport, session_id, lease, Rank.WAITER)
-            except LockLost as error:
-                return await self._lose(name, error)
-            except Error as error:
-                # The lease still runs, so only the lifetime decides when to give up.
-                self._transport.record_failure(str(error), error.code)
-                self._transport.report_renewal(copy.copy(error))
-                await asyncio.sleep(min(earlier(MAX_RETRY_PAUSE), lease.pace(0)))
-                continue
-            self._renewed[name] = sent
-            self._extend(min(self._renewed.values()), sent)
-            await self._await_renewal(sent)
-
-    async def _lose(self, name: str, error: LockLost) -> None:
-        """Tell the holder to stop. Its other locks are renewed until it releases them."""
-        reason = await self._diagnose(error)
-        if self.lease.remaining():
-            self._loss_code = error.code
-            del self._renewed[name]
-            self.lifetime.end(reason)
-            if reason == LEASE_GONE or not self._renewed:
-                self.lease.end(reason)
-        self._check()
-
-    async def _diagnose(self, error: LockLost) -> str:
-        """A rejected renewal does not tell a force-release from the end of the lease."""
-        if error.code == "session_not_found" or not self.tokens:
-            return LEASE_GONE
-        latency = min(2 * self._transport.pacing.latency, MAX_DIAGNOSIS_LATENCY)
-        with contextlib.suppress(TimeoutError, Error):
-            async with asyncio.timeout(DIAGNOSIS_TIMEOUT + latency):
-                response = await self._transport.call(RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE)
-            if response.gone:
-                return LEASE_GONE
-            response.success()
-            return TAKEN
-        return UNDIAGNOSED
 
     def _start_cleanup(self) -> asyncio.Task[None] | None:
         """It must start before the caller can retry, because the retry has to wait for it."""
