@@ -16,7 +16,7 @@ import pytest
 from conftest import eventually, free_address
 
 import latchkey
-from latchkey._responses import ACQUIRE, OPEN_SESSION, RANGE
+from latchkey._responses import ACQUIRE
 
 PAGE = Path(__file__).parents[3] / "docs" / "develop" / "jobs.md"
 PYTHON = "/usr/bin/python3", Path(__file__).with_name("fake_clock.py")
@@ -33,8 +33,7 @@ MOMENT = 0.1
 OUTAGE = 503, {"error": "latchkey: no quorum"}
 SLEEPING = "Next wakeup is due|beat: Waking up"
 FINISHED = r"executed successfully|tasks.claim\S+ succeeded"
-REPORTED = r"report (?:for .* )?with token \d+"
-SENT = "Sending due task report"
+REPORTED = r"report for .* with token \d+"
 
 
 class Host:
@@ -73,15 +72,15 @@ class Hosts:
         }
         self.replacements = {
             '"localhost:2379"': f'"{address}", request_timeout=3',
-            r'"(cron|leader)/\w+': f'"{name}',
+            r'"cron/\w+': f'"{name}',
             "timeout=30": "timeout=0",
         }
 
-    def save(self, block, file, takeover=30):
+    def save(self, block, file):
         (program,) = re.findall(rf"(?ms)^```python {block}\n(.*?)^```", PAGE.read_text())
         for pattern, replacement in self.replacements.items():
             program = re.sub(pattern, replacement, program)
-        (self.directory / file).write_text(program.replace("TAKEOVER = 30", f"TAKEOVER = {takeover}"))
+        (self.directory / file).write_text(program)
 
     def start(self, *command, now=None):
         """With `now`, the command is a Python module that runs at that time."""
@@ -100,8 +99,8 @@ class Hosts:
     def scheduler(self, tick=WINTER):
         return self.start("main", now=tick - MOMENT)
 
-    def beat(self, state, *flags, now=WINTER - MOMENT):
-        flags = f"--schedule={state}", "--max-interval=1", "--loglevel=debug", *flags
+    def beat(self, state, now=WINTER - MOMENT):
+        flags = f"--schedule={state}", "--max-interval=1", "--loglevel=debug"
         return self.start(*CELERY, "beat", *flags, now=now)
 
     def worker(self, now):
@@ -111,7 +110,6 @@ class Hosts:
 
 @pytest.fixture
 def hosts(tmp_path, endpoint, name):
-    endpoint.responses["/v3/watch"] = OUTAGE  # it cannot forward a stream, so candidates poll
     hosts = Hosts(tmp_path, endpoint.address, name)
     yield hosts
     for host in reversed(hosts.all):
@@ -165,44 +163,6 @@ def test_apscheduler_logs_each_run_that_it_cannot_start(hosts, endpoint, client,
     assert not any(host.count(f"{REPORTED}|{FINISHED}") for host in hosts.all)
 
 
-def test_apscheduler_runs_on_the_leader(hosts, server, name):
-    hosts.save("apscheduler-leader", "main.py", takeover=1)
-    leader = hosts.scheduler()
-    eventually(lambda: server.tokens(name))
-    ahead, behind = hosts.scheduler(), hosts.scheduler()
-    for host in ahead, leader, behind:
-        host.reach(WINTER)
-        host.expect(FINISHED)
-    assert [host.count(REPORTED) for host in (ahead, leader, behind)] == [0, 1, 0]
-    leader.expect("now leading")
-
-
-def test_apscheduler_starts_while_a_crashed_leader_is_still_elected(hosts, client, name):
-    hosts.save("apscheduler-leader", "main.py")
-    with client.lock(name):
-        host = hosts.scheduler()
-        host.reach(WINTER)
-        host.expect("Running job")
-    host.expect(REPORTED)
-
-
-@pytest.mark.parametrize(
-    ("response", "message"),
-    [
-        (OUTAGE, "RuntimeError: no stable leader"),
-        ((403, {"error": "etcdserver: permission denied"}), "Denied"),
-    ],
-)
-def test_apscheduler_logs_a_tick_without_a_leader(hosts, endpoint, response, message):
-    endpoint.responses[OPEN_SESSION] = response
-    hosts.save("apscheduler-leader", "main.py", takeover=1)
-    host = hosts.scheduler()
-    if response is not OUTAGE:
-        host.expect("no longer campaigning")
-    host.reach(WINTER)
-    host.expect(message)
-
-
 FAIL_ONCE = """
 client.holders("a")  # the pool forks with a running background thread
 
@@ -249,41 +209,3 @@ def test_celery_runs_a_tick_once_or_fails(hosts, broker, endpoint, server, clien
     first.reach(SUMMER + 3 * DAY)
     worker.expect("Unavailable: no endpoint")
     assert worker.count(REPORTED) == 2
-
-
-def test_celery_beat_sends_from_the_leader_or_logs(hosts, broker, endpoint, server, name):
-    # On an ordinary day, beat sleeps for a whole second only after it has handled the tick.
-    tick = SUMMER + DAY
-    flag = "--scheduler=leader:LeaderScheduler"
-    hosts.save("celery-once", "tasks.py")
-    hosts.save("celery-leader", "leader.py")
-    hosts.save("celery-leader", "hasty.py", takeover=0.1)
-    leader = hosts.beat("leader", flag, now=tick - MOMENT)
-    leader.reach(tick)
-    leader.expect(SENT)
-
-    standby = hosts.beat("standby", "--scheduler=hasty:LeaderScheduler", now=tick - MOMENT)
-    standby.reach(tick)
-    standby.expect("Waking up in 1.00 second")
-    assert not standby.count(f"{SENT}|ERROR")
-
-    endpoint.responses[RANGE] = 200, {"header": {"revision": "1", "cluster_id": "1"}}  # no candidates
-    standby.reach(tick + DAY)
-    standby.expect("report may not have been sent")
-    leader.process.terminate()
-    leader.process.wait()
-    endpoint.responses[RANGE] = OUTAGE
-    standby.reach(tick + 2 * DAY)
-    standby.expect("report was not sent")
-    del endpoint.responses[RANGE]
-    standby.process.terminate()
-
-    # At a cold start, the task is due before there is a leader.
-    leader = hosts.beat("leader", flag, now=tick + DAY + 10)
-    leader.expect(SENT)
-    leader.expect("now leading")
-
-    # Another leader may have sent a task that is long overdue.
-    leader.reach(tick + 2 * DAY + 10 * MINUTE)
-    leader.expect("report is overdue")
-    assert leader.count(SENT) == 1
