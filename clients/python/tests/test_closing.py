@@ -62,13 +62,11 @@ def test_loss_after_the_close_is_the_result(server, proxy, name, listener, cause
     assert caught.value.cause == listener.lost.call_args.args[2].cause == cause
 
 
-def test_close_gives_up_but_masks_no_exception(server, name):
+def test_close_gives_up_without_an_exception(server, name, caplog):
     client = latchkey.Client(server.address)
     with working(client, name, ttl=2) as (grant, _):
-        with pytest.raises(latchkey.Error, match="has not stopped within 2 s"), client:
-            pass
-        with pytest.raises(KeyError), client:
-            raise KeyError
+        assert client.close() is False
+        eventually(lambda: "has not stopped within 2 s" in caplog.text)
         assert server.tokens(name) == [grant.token]
     assert server.tokens(name) == []
 

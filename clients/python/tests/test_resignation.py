@@ -104,8 +104,7 @@ def test_slow_callback_outlasts_the_call(server, name, caplog, action):
         candidate = client.elect(name, ttl=2, on_change=lambda _: (started.set(), resume.wait(PATIENCE)))
         assert started.wait(PATIENCE)
         token = candidate.token
-        with pytest.raises(latchkey.Error, match="has not stopped within 2 s"):
-            getattr(candidate, action, client.close)()
+        assert getattr(candidate, action, client.close)() is False
         eventually(lambda: f"still renewing the leadership of {name!r}" in caplog.text)
         assert server.tokens(name) == [token]
         resume.set()

@@ -92,11 +92,7 @@ def close() -> None:
 
 
 def close_and_report() -> None:
-    try:
-        client.close()
-        say("closed")
-    except latchkey.Error as error:
-        say(f"close_failed {error}")
+    say("closed" if client.close() else "close_failed")
 
 
 def in_background(function: Callable[..., object], *arguments: object) -> threading.Thread:

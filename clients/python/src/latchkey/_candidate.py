@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Self
 
 from ._caller import Caller
-from ._closing import await_stop, sparing
+from ._closing import await_stop
 from ._core import Core
 from ._election import CAMPAIGN_PAUSE, Candidacy, is_transient
 from ._engine import log
@@ -128,7 +128,7 @@ class BaseCandidate:
             yield None
             self._stopped.set()
 
-    def _step_down(self, caller: Caller) -> Result[None] | None:
+    def _step_down(self, caller: Caller) -> Result[bool] | None:
         """Return the result of the resignation, or None if there is nothing to wait for."""
         session, closer = self._session, Closer(caller)
         if (
@@ -141,14 +141,15 @@ class BaseCandidate:
         resigned = self._engine.run(lambda: await_stop([session], closer))
         return resigned if self._engine.can_be_awaited else None
 
-    def _close(self, caller: Caller) -> Result[None] | None:
+    def _close(self, caller: Caller) -> Result[bool] | None:
         """Like `_step_down`, for good."""
         closer = Closer(caller)
 
-        async def close() -> None:
+        async def close() -> bool:
             if session := self._end_campaign():
                 self._resign(session)
-                await await_stop([session], closer)
+                return await await_stop([session], closer)
+            return True
 
         self._closed = True
         closed = self._engine.run(close)
@@ -200,9 +201,8 @@ class Candidate(BaseCandidate):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, raised: object = None, *_: object) -> None:
-        with sparing(raised):
-            self.close()
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def wait_leader(self, timeout: float | None = None) -> int | None:
         """Wait for the leadership, and return its token or None after the timeout.
@@ -216,19 +216,19 @@ class Candidate(BaseCandidate):
             if (token := self.token) or not changed.wait(deadline - clock()):
                 return token
 
-    def step_down(self) -> None:
+    def step_down(self) -> bool:
         """Resign, and campaign again at the end of the queue. A standby keeps its position.
 
         The resignation waits for `on_change(None)` to return. So does this call, unless the callback makes
-        it. After one TTL it raises Error, and the candidate resigns whenever the callback returns.
+        it. After one TTL it returns False, and the candidate resigns whenever the callback returns.
         """
-        if resigned := self._step_down(Caller()):
-            resigned.get()
+        resigned = self._step_down(Caller())
+        return resigned is None or resigned.get()
 
-    def close(self) -> None:
+    def close(self) -> bool:
         """Resign or leave the queue, even if the client is closed. It waits like `step_down`."""
-        if closed := self._close(Caller()):
-            closed.get()
+        closed = self._close(Caller())
+        return closed is None or closed.get()
 
     def _publish(self) -> None:
         if self._workers is not None:
@@ -262,9 +262,8 @@ class AsyncCandidate(BaseCandidate):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, raised: object = None, *_: object) -> None:
-        with sparing(raised):
-            await self.close()
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
     async def wait_leader(self, timeout: float | None = None) -> int | None:
         """See `Candidate.wait_leader`."""
@@ -276,15 +275,15 @@ class AsyncCandidate(BaseCandidate):
                 return token
             await changed.wait_async_for(None if timeout is None else deadline - clock())
 
-    async def step_down(self) -> None:
+    async def step_down(self) -> bool:
         """See `Candidate.step_down`."""
-        if resigned := self._step_down(Caller.of_task()):
-            await resigned.get_async()
+        resigned = self._step_down(Caller.of_task())
+        return resigned is None or await resigned.get_async()
 
-    async def close(self) -> None:
+    async def close(self) -> bool:
         """See `Candidate.close`."""
-        if closed := self._close(Caller.of_task()):
-            await closed.get_async()
+        closed = self._close(Caller.of_task())
+        return closed is None or await closed.get_async()
 
     async def _follow(self) -> None:
         self._tether.enter()

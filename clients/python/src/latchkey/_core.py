@@ -87,7 +87,7 @@ class BaseClient:
             raise Error("a finalizer that runs on the client's background thread cannot send requests")
         return core
 
-    def _start_close(self, caller: Callable[[], Caller]) -> Result[None] | None:
+    def _start_close(self, caller: Callable[[], Caller]) -> Result[bool] | None:
         """Return the result of the close, or None if the caller cannot wait for it."""
         self._closed = True
         if (core := self._cores.get(os.getpid())) is None:
@@ -147,7 +147,7 @@ class Core:
             if not result.is_set:
                 self.engine.submit(lambda: [task.cancel() for task in tasks])
 
-    async def close(self, closer: Closer) -> None:
+    async def close(self, closer: Closer) -> bool:
         """Tell every holder to stop, and wait for the blocks and releases."""
         self._closed = True
         for task in self._calls:
@@ -158,7 +158,7 @@ class Core:
         for candidate in self.candidates.copy():
             candidate._end_campaign()
         try:
-            await await_stop(sessions, closer)
+            return await await_stop(sessions, closer)
         finally:
             await self._cleanups.close(deadline)
             await self.transport.close()
