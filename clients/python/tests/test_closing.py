@@ -183,12 +183,13 @@ def test_call_from_a_task_that_the_block_has_started(server, name):
     assert server.tokens(name) == []
 
 
-def test_cancelled_block_with_a_running_thread_is_left_to_expire(server, name, listener):
+def test_cancelled_block_beside_a_job_of_unknown_origin_is_left_to_expire(server, name, listener):
     started, finish = threading.Event(), threading.Event()
 
     async def work(client):
         async with client.lock(name, ttl=600):
-            await asyncio.to_thread(lambda: (started.set(), finish.wait(PATIENCE)))
+            loop = asyncio.get_running_loop()
+            await loop.run_in_executor(None, lambda: (started.set(), finish.wait(PATIENCE)))
 
     async def main():
         async with latchkey.AsyncClient(server.address, listener=listener) as client:
@@ -201,6 +202,58 @@ def test_cancelled_block_with_a_running_thread_is_left_to_expire(server, name, l
     asyncio.run(main())
     assert server.tokens(name)
     assert kinds(listener) == ["acquired", "lost"]
+
+
+@pytest.mark.parametrize("interruption", ["close", "cancel", "timeout"])
+def test_interrupted_block_keeps_its_lock_for_its_thread(server, name, listener, interruption):
+    started, finish = threading.Event(), threading.Event()
+
+    async def work(client, timeout):
+        async with client.lock(name, ttl=600) as grant, timeout:
+            grants.append(grant)
+            await asyncio.to_thread(lambda: (started.set(), finish.wait(PATIENCE)))
+
+    async def main():
+        client, timeout = latchkey.AsyncClient(server.address, listener=listener), asyncio.timeout(None)
+        block = asyncio.create_task(work(client, timeout))
+        await asyncio.to_thread(started.wait, PATIENCE)
+        if interruption == "close":
+            closing = asyncio.create_task(client.close())
+        elif interruption == "cancel":
+            block.cancel()
+        else:
+            timeout.reschedule(0)
+        await asyncio.gather(block, return_exceptions=True)
+        lease = grants[0]._session.lease
+        until = lease.until
+        await asyncio.to_thread(eventually, lambda: lease.until > until + 0.1)
+        assert (grants[0].held, server.tokens(name)) == (False, [grants[0].token])
+        finish.set()
+        assert await (closing if interruption == "close" else client.close())
+        assert server.tokens(name) == []
+
+    grants = []
+    asyncio.run(main())
+    assert kinds(listener) == ["acquired", "released"]
+
+
+def test_cancelled_block_ignores_the_thread_of_another_task(server, name):
+    async def work(client, entered):
+        async with client.lock(name, ttl=600):
+            entered.set()
+            await asyncio.Event().wait()
+
+    async def main():
+        client, entered, finish = latchkey.AsyncClient(server.address), asyncio.Event(), threading.Event()
+        unrelated = asyncio.create_task(asyncio.to_thread(finish.wait, PATIENCE))
+        block = asyncio.create_task(work(client, entered))
+        await entered.wait()
+        await client.close()
+        finish.set()
+        await asyncio.gather(unrelated, block, return_exceptions=True)
+
+    asyncio.run(main())
+    assert server.tokens(name) == []
 
 
 GREEN = {

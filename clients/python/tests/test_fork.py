@@ -94,7 +94,7 @@ if fork():
     report("close", lambda: asyncio.run(client.close()))
 os._exit(0)
 """
-    assert run(program, server, name) == ["own True", "close None"]
+    assert run(program, server, name) == ["own True", "close True"]
     assert (len(server.tokens(name)), server.tokens(name + "-child")) == (1, [])
 
 

@@ -1,7 +1,6 @@
 """A leader's work stops before its leadership ends."""
 
 import asyncio
-import contextlib
 import queue
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -197,8 +196,7 @@ def test_callbacks_that_close_each_other_give_up(server, name):
 
     candidates = [client.elect(one, ttl=2, on_change=partial(on_change, i)) for i, one in enumerate(names)]
     together.wait()
-    with contextlib.suppress(latchkey.Error):
-        candidates[0].close()
+    candidates[0].close()
     eventually(lambda: not any(map(server.tokens, names)))
     client.close()
 

@@ -12,8 +12,9 @@ from ._caller import Caller
 from ._claim import Claim
 from ._core import BaseClient
 from ._errors import Error
-from ._frames import block_anchor, is_pool_busy
+from ._frames import block_anchor
 from ._grant import AsyncGrant, BaseGrant, Grant, acquire, acquire_async
+from ._pools import running_jobs
 from ._reasons import LOOP_ENDED, THREAD_BUSY
 from ._request import LockOptions, LockRequest, Names
 from ._tether import StatementTether, Tether, Tethered, exit_method
@@ -136,11 +137,15 @@ class AsyncBlock(_Block):
         return self._leave(self._start_leaving(error), error)
 
     def _start_leaving(self, error: BaseException | None) -> bool:
-        """Start the release, unless the program has not ended the block and a thread may still be working."""
+        """Start the release, unless a thread of an interrupted block may still be working."""
         session = self._grant._session
+        interrupted = error is not None or session.cancelled is True
+        jobs = running_jobs() if interrupted and session.lease.remaining() else []
         if isinstance(error, GeneratorExit) and session.tether.caller.loop_closed:
             session.leave_to_expire(LOOP_ENDED)  # the garbage collector is closing a pending task
-        elif session.cancelled is True and session.lease.remaining() and is_pool_busy():
+        elif own := [job.future for job in jobs if job.context and session.tether.surrounds(job.context)]:
+            session.release_after(own)
+        elif session.cancelled is True and any(job.context is None for job in jobs):
             session.leave_to_expire(THREAD_BUSY)
         else:
             return self._grant._start_release()

@@ -1,12 +1,10 @@
-"""Finds the frame or async generator that contains a block, the task that runs it, and busy pools."""
+"""Finds the frame or async generator that contains a block, and the task that runs it."""
 
 import asyncio
 import dis
 import gc
 import inspect
 import itertools
-import sys
-import threading
 from collections.abc import Iterator
 from types import AsyncGeneratorType, CodeType, FrameType
 from typing import Any
@@ -81,21 +79,6 @@ def is_running(anchor: Anchor | None) -> bool:
     while frame is not None and (id(frame), frame.f_code) != anchor:
         frame = frame.f_back
     return frame is not None
-
-
-def is_pool_busy() -> bool:
-    """Report whether another thread is running a job of a ThreadPoolExecutor, as for `asyncio.to_thread`."""
-    frames = sys._current_frames()
-    frames.pop(threading.get_ident(), None)
-    return any(_runs_job(frame) for frame in frames.values())
-
-
-def _runs_job(frame: FrameType | None) -> bool:
-    while frame is not None:
-        if (frame.f_globals.get("__name__"), frame.f_code.co_name) == ("concurrent.futures.thread", "run"):
-            return True
-        frame = frame.f_back
-    return False
 
 
 def _in_contextlib(frame: FrameType | None) -> bool:

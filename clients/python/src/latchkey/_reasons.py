@@ -12,7 +12,7 @@ INTERRUPTED = "the acquire was interrupted"
 CLOSED = "the client was closed"
 RESIGNING = "the candidate is resigning"
 LOOP_ENDED = "its event loop has shut down"
-THREAD_BUSY = "its cancelled block may have left a thread running"
+THREAD_BUSY = "its interrupted block may have left a thread running"
 
 # A lock is lost.
 TAKEN = "it was force-released, or its lease ended"

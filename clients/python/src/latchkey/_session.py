@@ -11,7 +11,8 @@ import asyncio
 import contextlib
 import copy
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from concurrent.futures import Future
 
 from ._calls import Rank
 from ._claim import Claim, Tokens
@@ -32,6 +33,7 @@ from ._reasons import (
     RELEASED,
     STOPS,
     TAKEN,
+    THREAD_BUSY,
 )
 from ._renewer import RENEWALS_PER_TTL, Renewer
 from ._responses import CLOSE_SESSION, VALIDATE
@@ -80,6 +82,7 @@ class Session:
         self.unconfirmed: Error | None = None  # why that question has no answer
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
         self.cancelled = False  # whether the client has cancelled the holder's task
+        self.awaits_threads = False  # whether the block has exited, and the release waits for its threads
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
         self.keep_until = 0.0  # the end of `hold_at_least` by clock(), unless the server enforces it
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
@@ -142,6 +145,19 @@ class Session:
         if self.lifetime.remaining():
             self.released = True
         self._close(RELEASED)
+
+    def release_after(self, jobs: Collection[Future[object]]) -> None:
+        """Tell the threads of an exited block to stop, and release when their jobs are done."""
+
+        def release_if_done(_job: object) -> None:
+            if all(job.done() for job in jobs):
+                self.release()
+
+        self.awaits_threads = True
+        self.tether.extend()
+        self.stop(THREAD_BUSY)
+        for job in jobs:
+            job.add_done_callback(release_if_done)
 
     def abort(self, reason: str = INTERRUPTED) -> None:
         """Close a session under which no work has started, so that `hold_at_least` does not apply."""
