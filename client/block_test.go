@@ -134,6 +134,9 @@ func TestClosingTheClientLetsLeadStop(t *testing.T) {
 				}()
 				f.wantResignationAfter(t, fakeTTL/2)
 				wantError(t, <-result, ErrClosed)
+				if got := f.revocations.Load(); got != 1 {
+					t.Errorf("got %d revocations, and clientv3 logs a warning for each after the first", got)
+				}
 			})
 		})
 	}

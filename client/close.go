@@ -114,12 +114,12 @@ func (s *Session) Close(ctx context.Context) error {
 }
 
 func (s *Session) closeNow(ctx context.Context) error {
-	revoked := s.startRevoking(context.WithoutCancel(ctx))
+	r := s.startRevoking(context.WithoutCancel(ctx))
 	ctx, cancel := s.withGrace(ctx)
 	defer cancel()
 	select {
-	case err := <-revoked:
-		return err
+	case <-r.done:
+		return r.err
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -128,36 +128,53 @@ func (s *Session) closeNow(ctx context.Context) error {
 // discard closes a session that has no grant, in the background. After an error, the lease expires.
 func (s *Session) discard() { s.startRevoking(context.Background()) }
 
-// startRevoking ends the session, and returns a channel for the result of its revocation.
-func (s *Session) startRevoking(ctx context.Context) <-chan error {
+// revocation is an attempt to revoke a session's lease, which ends by cleanupDeadline.
+type revocation struct {
+	// lift is the one that the attempt includes, or nil.
+	lift *lift
+	// done is closed after err is set.
+	done chan struct{}
+	err  error
+}
+
+func (r *revocation) failed() bool {
+	select {
+	case <-r.done:
+		return r.err != nil
+	default:
+		return false
+	}
+}
+
+// startRevoking ends the session. It starts a revocation, unless one is in flight or has succeeded.
+func (s *Session) startRevoking(ctx context.Context) *revocation {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.closed = true
-	lift := s.liftLocked()
 	for _, sl := range s.slots {
 		if sl.grant != nil {
 			sl.grant.bounds.stopLimit()
 		}
 	}
-	s.mu.Unlock()
 	s.life.end(ErrClosed)
-	revoked := make(chan error, 1)
-	go func() {
-		s.running.Wait()
-		limited, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
-		defer cancel()
-		if lift == nil {
-			err := s.revoke(limited)
-			s.c.forget(s)
-			revoked <- err
-			return
-		}
-		err := lift.attempt(limited)
-		if err != nil {
-			lift.persisting.Do(func() { go lift.persist(ctx, err) })
-		}
-		revoked <- err
-	}()
-	return revoked
+	if lift := s.liftLocked(); s.revocation == nil || s.revocation.failed() || s.revocation.lift != lift {
+		s.revocation = &revocation{lift: lift, done: make(chan struct{})}
+		go s.revocation.run(ctx, s)
+	}
+	return s.revocation
+}
+
+func (r *revocation) run(ctx context.Context, s *Session) {
+	defer close(r.done)
+	s.running.Wait()
+	limited, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
+	defer cancel()
+	if r.lift == nil {
+		r.err = s.revoke(limited)
+		s.c.forget(s)
+	} else if r.err = r.lift.attempt(limited); r.err != nil {
+		r.lift.persisting.Do(func() { go r.lift.persist(ctx, r.err) })
+	}
 }
 
 // withGrace returns ctx, or a context that lasts for closeGrace if ctx has already ended.
@@ -171,12 +188,13 @@ func (s *Session) withGrace(ctx context.Context) (context.Context, context.Cance
 // afterEnd forgets a session whose life has ended, unless its lease or its hold keys still need the client.
 func (s *Session) afterEnd() {
 	s.mu.Lock()
-	closed, lift := s.closed, s.liftLocked()
+	closed := s.closed
+	lifting := !closed && s.liftLocked() != nil
 	s.mu.Unlock()
 	expiry := s.Left() + s.ttl - safe(s.ttl)
 	switch {
 	case closed: // its revocation does that
-	case lift != nil:
+	case lifting:
 		time.AfterFunc(expiry, s.discard)
 	case s.abandoned.Load():
 		time.AfterFunc(expiry, func() { s.c.forget(s) })

@@ -17,7 +17,7 @@ var (
 	// ErrReleased means that the holder called Release.
 	ErrReleased = errors.New("client: the lock was released")
 	// ErrClosed means that the session or its client was closed.
-	ErrClosed = errors.New("client: the session was closed")
+	ErrClosed = errors.New("client: the client or session was closed")
 )
 
 // Errors returned by calls. Match them with errors.Is.

@@ -44,6 +44,8 @@ type Session struct {
 	block *block
 	// lift is nil unless the session has ended with hold keys in doubt. Protected by mu.
 	lift *lift
+	// revocation is the latest attempt to revoke the lease, or nil. Protected by mu.
+	revocation *revocation
 	// slots are those of the locks that the session has or asks for. Protected by mu.
 	slots map[string]*slot
 	// delivered is the highest slot.delivered, with which new slots start. Protected by mu.
