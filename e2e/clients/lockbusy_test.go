@@ -63,3 +63,14 @@ func TestLockCommandReportsAnOutageDuringItsWait(t *testing.T) {
 	s.Kill()
 	waiter.wantExit(t, 1, "refuses connections")
 }
+
+// The command cannot know whether the server has granted its claim.
+func TestLockCommandReportsAMinimumThatItCannotLift(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t)
+	holding(t, s.Process, "lock", "L")
+	waiter := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--ttl", "5s", "--command-timeout", "2s", "--", "true"))
+	eventually(t, "the waiter's entry and hold key", func() bool { return s.Count("L/") == 3 })
+	s.Kill()
+	waiter.wantExit(t, 1, "the lease was not renewed in time while waiting for the lock; the command did not run, but")
+}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
@@ -124,27 +126,22 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	if err != nil {
 		return f.acquireFailure(ctx, c, err)
 	}
-	var grant *client.Grant
-	defer func() {
-		// Where no server answers the lease ends by itself.
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
-		defer cancel()
-		if grant == nil || grant.ReleaseDelay() == 0 {
-			_ = session.Close(closing)
-			return
-		}
-		// A signal or failure ends a minimum that the server does not keep. Close would wait for it.
-		_, _ = hedge.Do(closing, new(hedge.Pacer), func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
-			return etcd.Revoke(ctx, session.ID())
-		})
-	}()
-	grant, err = f.acquire(ctx, c, session)
+	grant, err := f.acquire(ctx, c, session)
 	if err != nil {
-		return f.acquireFailure(ctx, c, err)
+		code, err = f.acquireFailure(ctx, c, err)
+		if f.holdAtLeast == 0 || code != 0 {
+			f.release(ctx, etcd, session, nil)
+			return code, err
+		}
+		// The server may have started a minimum, which outlasts the lease. Close lifts it.
+		closing, cancel := f.bounded(context.WithoutCancel(ctx))
+		defer cancel()
+		return 0, withUnliftedMinimum(err, session.Close(closing))
 	}
+	defer f.release(ctx, etcd, session, grant)
 	if code, err = f.use(ctx, session, grant, s); err != nil {
 		if f.holdAtLeast > 0 && errors.As(err, new(notStartedError)) {
-			f.liftMinimum(ctx, etcd, grant)
+			err = withUnliftedMinimum(err, f.liftMinimum(ctx, etcd, grant))
 		}
 		return code, err
 	}
@@ -154,13 +151,31 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	return code, nil
 }
 
-// liftMinimum lets another host run a job that has not started here. After a failure, the minimum runs.
-func (f *lockFlags) liftMinimum(ctx context.Context, etcd *clientv3.Client, grant *client.Grant) {
+// release ends the session. grant is nil if the acquire has failed. If no server responds, the lease expires.
+func (f *lockFlags) release(ctx context.Context, etcd *clientv3.Client, session *client.Session, grant *client.Grant) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
+	defer cancel()
+	if grant == nil || grant.ReleaseDelay() == 0 {
+		_ = session.Close(ctx)
+		return
+	}
+	// A signal or failure ends a minimum that the server does not keep. Close would wait for it.
+	_, _ = hedge.Do(ctx, new(hedge.Pacer), func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
+		return etcd.Revoke(ctx, session.ID())
+	})
+}
+
+// liftMinimum lets another host run a job that has not started here.
+func (f *lockFlags) liftMinimum(ctx context.Context, etcd *clientv3.Client, grant *client.Grant) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.commandTimeout)
 	defer cancel()
-	_, _ = latchkeyv1.NewLocksClient(etcd.ActiveConnection()).ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
+	_, err := latchkeyv1.NewLocksClient(etcd.ActiveConnection()).ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
 		LockKey: f.name, FencingToken: int64(grant.Token()), Reason: "the command did not start",
 	})
+	if status.Code(err) == codes.Unimplemented {
+		return nil // etcd keeps no minimum
+	}
+	return err
 }
 
 // taken reports whether the lock was force-released, which the grant's watch may not have seen yet. Without

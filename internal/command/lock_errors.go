@@ -24,6 +24,8 @@ func (f *lockFlags) acquireFailure(ctx context.Context, c *client.Client, err er
 		return exitNotAcquired, f.explainBusy(ctx, c, err)
 	case errors.Is(err, errNoAnswer) && f.refusals.latest.Load() != nil:
 		return 0, reword(err, "the cluster did not accept the request in time") // diagnose adds the refusal
+	case errors.Is(err, client.ErrExpired):
+		return 0, reword(err, "the lease was not renewed in time while waiting for the lock")
 	case errors.As(err, new(*client.DeadlockError)):
 		return exitNotAcquired, err
 	case errors.Is(err, client.ErrOption):
@@ -34,6 +36,14 @@ func (f *lockFlags) acquireFailure(ctx context.Context, c *client.Client, err er
 		}
 	}
 	return 0, err
+}
+
+// withUnliftedMinimum adds a remedy to the failure of a command that has not run, unless lifting its minimum has succeeded.
+func withUnliftedMinimum(failure, lifting error) error {
+	if lifting == nil {
+		return failure
+	}
+	return fmt.Errorf("%w; the command did not run, but the lock may stay busy for --hold-at-least: free it with latchkey locks force-release", failure)
 }
 
 // checkLimits names an argument that exceeds a limit of the lock API. It runs only after a rejection, because etcd
