@@ -246,7 +246,7 @@ func TestSlowBlockIsLoggedOncePerTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newElectionFake(t)
 		var log strings.Builder
-		f.c.etcd.WithLogger(etcdlog.New(slog.New(slog.NewTextHandler(&log, nil))))
+		f.c.etcd.WithLogger(etcdlog.New(slog.New(slog.NewTextHandler(&log, nil)))) //nolint:staticcheck // the fake has no Config
 		wantError(t, f.c.Do(t.Context(), "a", func(ctx context.Context, _ fence.Token) error {
 			time.Sleep(2 * fakeTTL)
 			check(t, f.c.Close(ctx))
