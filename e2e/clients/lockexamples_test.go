@@ -67,7 +67,8 @@ func main() {
 	locks := client.New(etcd)
 	EXAMPLE
 	session, _ := locks.Open(ctx, time.Minute)
-	session.Acquire(ctx, "a")
+	grant, _ := session.Acquire(ctx, "a")
+	grant.Release(ctx)
 	locks.Close(ctx)
 	fmt.Println(prometheus.DefaultGatherer.Gather())
 }
