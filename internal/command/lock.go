@@ -151,9 +151,14 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	return code, nil
 }
 
+// boundedByLease returns a context for one request, which ignores signals and ends before the lease can expire.
+func (f *lockFlags) boundedByLease(ctx context.Context, session *client.Session) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
+}
+
 // release ends the session. grant is nil if the acquire has failed. If no server responds, the lease expires.
 func (f *lockFlags) release(ctx context.Context, etcd *clientv3.Client, session *client.Session, grant *client.Grant) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
+	ctx, cancel := f.boundedByLease(ctx, session)
 	defer cancel()
 	if grant == nil || grant.ReleaseDelay() == 0 {
 		_ = session.Close(ctx)
@@ -167,7 +172,7 @@ func (f *lockFlags) release(ctx context.Context, etcd *clientv3.Client, session 
 
 // liftMinimum lets another host run a job that has not started here.
 func (f *lockFlags) liftMinimum(ctx context.Context, etcd *clientv3.Client, grant *client.Grant) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.commandTimeout)
+	ctx, cancel := f.bounded(context.WithoutCancel(ctx))
 	defer cancel()
 	_, err := latchkeyv1.NewLocksClient(etcd.ActiveConnection()).ForceRelease(ctx, &latchkeyv1.ForceReleaseRequest{
 		LockKey: f.name, FencingToken: int64(grant.Token()), Reason: "the command did not start",
@@ -181,7 +186,7 @@ func (f *lockFlags) liftMinimum(ctx context.Context, etcd *clientv3.Client, gran
 // taken reports whether the lock was force-released, which the grant's watch may not have seen yet. Without
 // a response it reports false. The read ends before the lease can, so an expiry is not mistaken for a loss.
 func (f *lockFlags) taken(ctx context.Context, kv clientv3.KV, session *client.Session, grant *client.Grant) bool {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(f.commandTimeout, session.Left()))
+	ctx, cancel := f.boundedByLease(ctx, session)
 	defer cancel()
 	resp, err := hedge.Do(ctx, new(hedge.Pacer), func(ctx context.Context) (*clientv3.GetResponse, error) { return kv.Get(ctx, grant.Key()) })
 	return err == nil && (len(resp.Kvs) == 0 || resp.Kvs[0].CreateRevision != int64(grant.Token()))

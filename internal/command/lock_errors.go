@@ -38,9 +38,10 @@ func (f *lockFlags) acquireFailure(ctx context.Context, c *client.Client, err er
 	return 0, err
 }
 
-// withUnliftedMinimum adds a remedy to the failure of a command that has not run, unless lifting its minimum has succeeded.
-func withUnliftedMinimum(failure, lifting error) error {
-	if lifting == nil {
+// withUnliftedMinimum returns the failure of a command that has not run. If liftErr shows that the minimum hold
+// may remain, it adds the remedy.
+func withUnliftedMinimum(failure, liftErr error) error {
+	if liftErr == nil {
 		return failure
 	}
 	return fmt.Errorf("%w; the command did not run, but the lock may stay busy for --hold-at-least: free it with latchkey locks force-release", failure)
