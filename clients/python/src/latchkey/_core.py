@@ -194,7 +194,7 @@ class Core:
             and session.tokens
             and session.tether.caller.is_same(caller)
             and any(map(session.renews, request.names))
-            and not (session.tether.exit_skipped or session.awaits_threads)
+            and not (session.tether.exit_skipped or session.tether.extended)
             and (
                 is_running(session.tether.anchor)
                 or (held.client_id == request.client_id and (caller.alone or not session.tether.has_grant))

@@ -82,7 +82,6 @@ class Session:
         self.unconfirmed: Error | None = None  # why that question has no answer
         self.muted = False  # whether the end leaves a waiting caller blocked, because the process exits
         self.cancelled = False  # whether the client has cancelled the holder's task
-        self.awaits_threads = False  # whether the block has exited, and the release waits for its threads
         self.loop_notified: Flag | None = None  # set once the holder's event loop, if any, has seen the end
         self.keep_until = 0.0  # the end of `hold_at_least` by clock(), unless the server enforces it
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
@@ -153,7 +152,6 @@ class Session:
             if all(job.done() for job in jobs):
                 self.release()
 
-        self.awaits_threads = True
         self.tether.extend()
         self.stop(THREAD_BUSY)
         for job in jobs:
