@@ -128,9 +128,9 @@ func (s *Session) closeNow(ctx context.Context) error {
 // discard closes a session that has no grant, in the background. After an error, the lease expires.
 func (s *Session) discard() { s.startRevoking(context.Background()) }
 
-// revocation is an attempt to revoke a session's lease, which ends by cleanupDeadline.
+// revocation is an attempt to revoke a session's lease. The attempt ends by cleanupDeadline.
 type revocation struct {
-	// lift is the one that the attempt includes, or nil.
+	// lift also deletes the hold keys that are in doubt. It is nil if there are none.
 	lift *lift
 	// done is closed after err is set.
 	done chan struct{}
@@ -172,7 +172,9 @@ func (r *revocation) run(ctx context.Context, s *Session) {
 	if r.lift == nil {
 		r.err = s.revoke(limited)
 		s.c.forget(s)
-	} else if r.err = r.lift.attempt(limited); r.err != nil {
+		return
+	}
+	if r.err = r.lift.attempt(limited); r.err != nil {
 		r.lift.persisting.Do(func() { go r.lift.persist(ctx, r.err) })
 	}
 }
