@@ -53,24 +53,28 @@ func TestLockCommandGetsAFreeLockAfterTheShortestWait(t *testing.T) {
 	})
 }
 
+// waiterInOutage queues latchkey lock behind a holder, and kills the server once the lock has that many keys.
+func waiterInOutage(t *testing.T, keys int64, flags ...string) *background {
+	t.Helper()
+	s := harness.Serve(t)
+	holding(t, s.Process, "lock", "L")
+	args := append(append([]string{"lock", "L", "--command-timeout", "2s"}, flags...), "--", "true")
+	waiter := inBackground(t, latchkey(t, s.Process, args...))
+	eventually(t, "the waiter's keys", func() bool { return s.Count("L/") == keys })
+	s.Kill()
+	return waiter
+}
+
 // The holder may have released the lock during the outage.
 func TestLockCommandReportsAnOutageDuringItsWait(t *testing.T) {
 	t.Parallel()
-	s := harness.Serve(t)
-	holding(t, s.Process, "lock", "L")
-	waiter := inBackground(t, latchkey(t, s.Process, "lock", "L", "--wait", "5s", "--ttl", "1m", "--command-timeout", "2s", "--", "true"))
-	eventually(t, "the waiter's entry", func() bool { return s.Count("L/") == 2 })
-	s.Kill()
+	waiter := waiterInOutage(t, 2, "--wait", "5s", "--ttl", "1m")
 	waiter.wantExit(t, 1, "refuses connections")
 }
 
 // The command cannot know whether the server has granted its claim.
 func TestLockCommandReportsAMinimumThatItCannotLift(t *testing.T) {
 	t.Parallel()
-	s := harness.Serve(t)
-	holding(t, s.Process, "lock", "L")
-	waiter := inBackground(t, latchkey(t, s.Process, "lock", "L", "--hold-at-least", "1h", "--ttl", "5s", "--command-timeout", "2s", "--", "true"))
-	eventually(t, "the waiter's entry and hold key", func() bool { return s.Count("L/") == 3 })
-	s.Kill()
+	waiter := waiterInOutage(t, 3, "--hold-at-least", "1h", "--ttl", "5s") // two entries and a hold key
 	waiter.wantExit(t, 1, "the lease was not renewed in time while waiting for the lock; the command did not run, but")
 }
