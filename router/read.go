@@ -41,22 +41,24 @@ func (b backend) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse,
 // readRange authorizes and serves a range request.
 func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeResponse, error) {
 	check := func(a access) error { return a.users.Read(a.id, q.keys.Key, q.keys.RangeEnd) }
-	return as[*pb.RangeResponse](r.read(ctx, q, freshness{serializable: q.keys.Serializable, rev: q.keys.Revision}, check))
+	return as[*pb.RangeResponse](r.read(ctx, q, q.keys.Serializable, check))
 }
 
 // read serves a range or a read-only transaction that passes the permission check.
-func (r *routing) read(ctx context.Context, q readRequest, f freshness, check func(access) error) (resp response, err error) {
+func (r *routing) read(ctx context.Context, q readRequest, serializable bool, check func(access) error) (resp response, err error) {
 	spans := q.spans()
 	if s := r.onlyRemote(spans); s != nil {
 		level := holder.Read_FRESHNESS_LINEARIZABLE
-		if f.serializable {
+		if serializable {
 			level = holder.Read_FRESHNESS_SERIALIZABLE
 		}
 		resp, err = s.readChecked(ctx, q, level, check)
 	} else {
-		err = r.readAt(ctx, spans, f, check, func(l *view) error {
-			resp, err = q.answer(ctx, l)
-			return err
+		err = q.withFreshness(serializable, func(f freshness) error {
+			return r.readAt(ctx, spans, f, check, func(l *view) error {
+				resp, err = q.answer(ctx, l)
+				return err
+			})
 		})
 	}
 	if err != nil {
@@ -129,7 +131,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes
 func (r *routing) tryRangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	span := keys.FromRange(req.Key, req.RangeEnd)
 	check := func(a access) error { return a.users.Read(a.id, req.Key, req.RangeEnd) }
-	l, err := r.openView(ctx, []keys.Span{span}, freshness{serializable: req.Serializable, rev: req.Revision})
+	l, err := r.openView(ctx, []keys.Span{span}, rangeFreshness(req.Serializable, req.Revision))
 	if err != nil {
 		return r.refusal(ctx, check, err)
 	}

@@ -183,23 +183,30 @@ func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *cont
 		return nil, err
 	}
 	q.scope = scope
-	l, err := h.openFresh(ctx, q, read.GetFreshness())
-	if err != nil {
-		return nil, err
-	}
-	defer l.close()
-	resp, err := q.answer(ctx, l)
-	if err != nil {
-		return nil, err
-	}
 	a := new(holder.Answer)
-	return a, addResponse(a, resp)
+	level := read.GetFreshness()
+	err = q.withFreshness(level == holder.Read_FRESHNESS_SERIALIZABLE, func(f freshness) error {
+		l, err := h.openFresh(ctx, q, level, f)
+		if err != nil {
+			return err
+		}
+		defer l.close()
+		resp, err := q.answer(ctx, l)
+		if err != nil {
+			return err
+		}
+		return addResponse(a, resp)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return a, nil
 }
 
-func (h servingReplica) openFresh(ctx context.Context, q readRequest, f holder.Read_Freshness) (*view, error) {
-	switch f {
+func (h servingReplica) openFresh(ctx context.Context, q readRequest, level holder.Read_Freshness, f freshness) (*view, error) {
+	switch level {
 	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
-		return h.openView(ctx, q.spans(), freshness{serializable: f == holder.Read_FRESHNESS_SERIALIZABLE, rev: q.keys.GetRevision()})
+		return h.openView(ctx, q.spans(), f)
 	case holder.Read_FRESHNESS_CONFIRMED:
 		return h.openInShard(ctx, reading{h.d, q.spans()}, q.scope, h.confirmScope)
 	case holder.Read_FRESHNESS_STALE:

@@ -59,8 +59,10 @@ type reading struct {
 type freshness struct {
 	// serializable lets the view use local state without a read barrier, if that has reached the shown revision.
 	serializable bool
-	// rev is the revision that the request names, or 0 for the newest.
+	// rev is the only revision that the request reads, or 0 if it may read the newest.
 	rev int64
+	// atLeast is a revision that a serializable view must reach, if the cluster has. Another node may have shown it.
+	atLeast int64
 }
 
 // parts splits a span at shard boundaries.
@@ -145,7 +147,7 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	if f.serializable {
-		l, err := r.openResolved(ctx, reads, f.rev)
+		l, err := r.openResolved(ctx, reads, f)
 		if l != nil || err != nil {
 			return l, err
 		}
@@ -178,7 +180,7 @@ func (r *routing) openViewOnce(ctx context.Context, reads []reading, f freshness
 }
 
 // openSolo opens a shard that counts its own revisions. Even a serializable view needs a read barrier if the replica is
-// below the shown revision.
+// below the shown revision or f.atLeast.
 func (r *routing) openSolo(ctx context.Context, read reading, f freshness) (_ *view, err error) {
 	d, local := read.d, read.d.replica()
 	var rev int64
@@ -188,8 +190,13 @@ func (r *routing) openSolo(ctx context.Context, read reading, f freshness) (_ *v
 		rev = d.reached()
 	case local == nil:
 		rev, err = d.remote().readable(ctx, read.spans)
+		if err == nil && rev < f.atLeast {
+			err = r.confirm(ctx, d)
+			rev = d.reached()
+		}
 	default:
-		if err = local.recovered(ctx); err == nil && d.reached() < r.shown.Load() {
+		err = local.recovered(ctx)
+		if err == nil && d.reached() < max(r.shown.Load(), f.atLeast) {
 			_, err = local.unlessDown(ctx, func(ctx context.Context) error { return r.confirm(ctx, d) })
 		}
 	}

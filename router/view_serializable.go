@@ -19,7 +19,8 @@ import (
 
 // openResolved opens a serializable view at a revision that all its shards have resolved. It returns nil without an
 // error if no such revision is suitable, and the caller must then ask the oracle.
-func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) (*view, error) {
+func (r *routing) openResolved(ctx context.Context, reads []reading, f freshness) (*view, error) {
+	rev := max(f.rev, f.atLeast)
 	floor := rev
 	for _, read := range reads {
 		if d := read.d.replica(); d == nil {
@@ -42,7 +43,7 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, rev int64) 
 	switch {
 	case err != nil:
 		return nil, err
-	case rev > 0 && rev < compacted:
+	case f.rev > 0 && f.rev < compacted:
 		return nil, mvcc.ErrCompacted
 	case rev > resolved:
 		return nil, raft.ErrTimeout

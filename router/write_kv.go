@@ -46,7 +46,7 @@ func (r *routing) routeDelete(ctx context.Context, a access, req *pb.DeleteRange
 func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, req *pb.TxnRequest) (c command, resp any, err error) {
 	check := func(a access) error { return a.users.Txn(a.id, req) }
 	if reads, serializable := readOnly(req); reads || !writes(req) {
-		return completed(r.readTxn(ctx, req, freshness{serializable: serializable}, check))
+		return completed(r.readTxn(ctx, req, serializable, check))
 	}
 	c = a.command(shard.KindTxn, req, auth.Leases(req)...)
 	c.shard, err = r.txnShard(req)
@@ -72,8 +72,8 @@ func (r *routing) routeTxn(ctx context.Context, mode contract.Mode, a access, re
 func completed(resp any, err error) (command, any, error) { return command{}, resp, err }
 
 // readTxn serves a transaction that cannot write any key.
-func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, f freshness, check func(access) error) (*pb.TxnResponse, error) {
-	return as[*pb.TxnResponse](r.read(ctx, readRequest{txn: req}, f, check))
+func (r *routing) readTxn(ctx context.Context, req *pb.TxnRequest, serializable bool, check func(access) error) (*pb.TxnResponse, error) {
+	return as[*pb.TxnResponse](r.read(ctx, readRequest{txn: req}, serializable, check))
 }
 
 // txnShard returns the shard that owns every key that the transaction names.

@@ -36,7 +36,7 @@ func (r *routing) unchangedTxn(
 	if err := mode.MayWait(contract.ForRead); err != nil {
 		return nil, true, err
 	}
-	resp, err = r.readTxn(ctx, path, freshness{}, check)
+	resp, err = r.readTxn(ctx, path, false, check)
 	if err == nil && resp.Succeeded != succeeds {
 		return nil, false, nil
 	}

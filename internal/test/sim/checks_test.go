@@ -272,7 +272,7 @@ func (c *checker) compactions() {
 				all = append(all, gone{o.end, r.Revision - 1})
 			}
 		case *pb.RangeRequest:
-			// As in etcd, a replica of the only shard knows no revision that it has not applied.
+			// As in etcd, a leaderless replica of the only shard knows no revision that it has not applied.
 			if errors.Is(o.err, mvcc.ErrFutureRev) && (!r.Serializable || r.Revision > c.solo) {
 				c.fault("a revision that was seen is in the future: %v", o)
 			}
