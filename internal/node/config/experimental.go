@@ -24,6 +24,14 @@ func currentName(name string) string {
 	return name
 }
 
+// currentKey is currentName for a key of the file. etcd 3.5 and 3.6 spell one experimental key unlike its flag.
+func currentKey(key string) string {
+	if key == "experimental-snapshot-catch-up-entries" {
+		return "snapshot-catchup-entries"
+	}
+	return currentName(key)
+}
+
 // variable returns the variable with a prefix that sets an option in env, or "". The current spelling wins.
 func (o *option) variable(prefix string, env map[string]string) string {
 	for _, name := range []string{o.name, experimentalPrefix + o.name} {

@@ -78,7 +78,7 @@ func (p *parser) fileSettings(prefix string, level map[string]any) {
 			}
 			continue
 		}
-		if _, made := p.made[o.name]; made && currentName(key) != key {
+		if _, made := p.made[o.name]; made && currentKey(key) != key {
 			continue // the current spelling wins
 		}
 		switch s, err := fileText(v, o.value.kind()); {
@@ -92,7 +92,7 @@ func (p *parser) fileSettings(prefix string, level map[string]any) {
 
 // keyOption returns the option with a key of the file, or nil.
 func (p *parser) keyOption(key string) *option {
-	if name := currentName(key); name != key {
+	if name := currentKey(key); name != key {
 		return p.byName[name]
 	}
 	for _, o := range p.options {

@@ -136,6 +136,43 @@ func TestExperimentalNames(t *testing.T) {
 	}
 }
 
+// earlierFileKeys are the keys that etcd 3.5 or 3.6 reads from a file and etcd 3.7 does not.
+var earlierFileKeys = strings.Fields(`
+	discovery discovery-fallback discovery-proxy enable-v2 experimental-bootstrap-defrag-threshold-megabytes
+	experimental-compact-hash-check-enabled experimental-compact-hash-check-time experimental-compaction-batch-limit
+	experimental-compaction-sleep-interval experimental-corrupt-check-time experimental-distributed-tracing-address
+	experimental-distributed-tracing-instance-id experimental-distributed-tracing-sampling-rate
+	experimental-distributed-tracing-service-name experimental-downgrade-check-time
+	experimental-enable-distributed-tracing experimental-enable-lease-checkpoint
+	experimental-enable-lease-checkpoint-persist experimental-enable-v2v3 experimental-initial-corrupt-check
+	experimental-memory-mlock experimental-peer-skip-client-san-verification experimental-snapshot-catch-up-entries
+	experimental-stop-grpc-service-on-defrag experimental-txn-mode-write-with-shared-buffer
+	experimental-warning-apply-duration experimental-warning-unary-request-duration
+	experimental-watch-progress-notify-interval proxy proxy-dial-timeout proxy-failure-wait proxy-read-timeout
+	proxy-refresh-interval proxy-write-timeout`)
+
+func TestKnowsEveryFileKeyOfEarlierEtcds(t *testing.T) {
+	p := newParser(newConfig())
+	for _, key := range earlierFileKeys {
+		if p.keyOption(key) == nil {
+			t.Errorf("etcd's key %s is unknown", key)
+		}
+	}
+}
+
+func TestCatchUpEntriesKey(t *testing.T) {
+	for file, want := range map[string]uint64{
+		"experimental-snapshot-catch-up-entries: 7":                              7,
+		"experimental-snapshot-catchup-entries: 7":                               7,
+		"experimental-snapshot-catch-up-entries: 7\nsnapshot-catchup-entries: 8": 8,
+	} {
+		c := parse(t, nil, "--config-file", writeFile(t, file))
+		if c.SnapshotCatchUpEntries != want || len(c.Warnings) > 0 {
+			t.Errorf("%q sets %d with the warnings %q, want %d", file, c.SnapshotCatchUpEntries, c.Warnings, want)
+		}
+	}
+}
+
 func TestOnlyHarmfulMisspellingsAreRefused(t *testing.T) {
 	initialized := t.TempDir()
 	if err := os.WriteFile(initialized+"/node.json", []byte(`{"format":2,"whole":true}`), 0o600); err != nil {
