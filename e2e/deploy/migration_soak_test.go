@@ -127,9 +127,66 @@ func (m *migration) requireHeld(s *concurrency.Session, lock *concurrency.Mutex,
 	}
 }
 
+func TestKubernetesMigrationRefusesUnsuitableServices(t *testing.T) {
+	m := newMigration(t)
+	must(t, m.block("tools"))
+	recreate := func(spec string) {
+		m.run("kubectl delete service etcd")
+		m.run("kubectl create -f " + m.plane.write("service.yaml", "apiVersion: v1\nkind: Service\nmetadata: {name: etcd}\nspec: {selector: {app: etcd}, "+spec+"}"))
+	}
+	const port = "{name: etcd-client, port: 2379, targetPort: etcd-client}"
+	for spec, want := range map[string]string{
+		"type: ExternalName, externalName: etcd.invalid, ports: [" + port + "]": "has no cluster IP",
+		"type: NodePort, ports: [" + port + "]":                                 "would change the port",
+		"ports: [{name: client, port: 4001, targetPort: etcd-client}]":          "would change the port",
+	} {
+		recreate(spec)
+		m.requireFailure(want, "rehearse")
+	}
+
+	recreate("clusterIP: None, ports: [" + port + ", {name: etcd-server, port: 2380, targetPort: etcd-server}]")
+	for _, block := range []string{"rehearse", "validate", "stage", "move"} {
+		m.requireFailure("has no cluster IP", block)
+	}
+	must(t, m.block("client-service"))
+	must(t, m.block("rehearse"))
+}
+
+// The pods need not run, because the check reads only their specifications.
+func TestKubernetesMigrationRefusesUnsuitablePods(t *testing.T) {
+	plane := newControlPlane(t)
+	page := harness.OpenPage(t, "operate/migration-kubernetes.md")
+	page.Env = append(page.Env, "KUBECONFIG="+filepath.Join(plane.dir, "kubeconfig"))
+	page.Run("tools")
+	kubectl := func(args ...string) {
+		if out, err := plane.command("kubectl", args...).CombinedOutput(); err != nil {
+			t.Fatalf("kubectl %q: %v: %s", args, err, out)
+		}
+	}
+	manifest := read(t, "e2e/deploy/testdata/etcd.yaml")
+	const probe = "          readinessProbe:"
+	withoutClaims, _, _ := strings.Cut(manifest, "  volumeClaimTemplates:")
+	for _, setup := range []struct{ want, manifest string }{
+		{"has a preStop hook", strings.Replace(manifest, probe, "          lifecycle: {preStop: {exec: {command: [leave]}}}\n"+probe, 1)},
+		{"probes /health,", strings.Replace(manifest, "?exclude=CORRUPT", "", 1)},
+		{"probes /readyz,", strings.Replace(manifest, probe, "          livenessProbe: {httpGet: {path: /readyz, port: 2379}}\n"+probe, 1)},
+		{"has no persistent volume", withoutClaims + "      volumes: [{name: data, emptyDir: {}}]\n"},
+	} {
+		file := plane.write("etcd.yaml", strings.ReplaceAll(setup.manifest, ": Delete", ": Retain"))
+		kubectl("create", "-f", file)
+		kubectl("wait", "pod/etcd-0", "--for=create")
+		if _, err := page.Try("rehearse", "forward_ports", "false"); err == nil || !strings.Contains(err.Error(), setup.want) {
+			t.Errorf("the rehearsal returned %v, want a failure with %q", err, setup.want)
+		}
+		kubectl("delete", "-f", file, "--cascade=orphan")
+		kubectl("delete", "pod", "--all", "--force") // no kubelet confirms the deletion
+	}
+}
+
 // A holder keeps its lock through a move that fails after etcd's stop, its cancellation, and a move that succeeds.
 func TestKubernetesMigration(t *testing.T) {
 	m := newMigration(t)
+	m.page.Only(func(block string) bool { return block != "client-service" })
 	for _, block := range []string{"tools", "validate"} {
 		must(t, m.block(block))
 	}
