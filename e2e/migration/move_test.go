@@ -79,7 +79,7 @@ func TestSystemd(t *testing.T) {
 			size /= 10 // the older releases are here for their behavior
 		}
 		l := c.startLoad(size)
-		t.Log(c.page.Run("rehearse", "--rehearse", "--rehearse || true")) // the verdict depends on the machine
+		t.Log(c.page.Run("systemd-rehearse", "--rehearse", "--rehearse || true")) // the verdict depends on the machine
 		l.check("rehearsal")
 
 		t.Log(c.page.Run("systemd-move"))
@@ -93,7 +93,7 @@ func TestSystemd(t *testing.T) {
 			_, err := c.connect("root").AuthDisable(t.Context())
 			must(t, err)
 		}
-		t.Log(c.page.Run("rehearse", "--to latchkey etcd.db --rehearse", "--to etcd back.db --rehearse || true"))
+		t.Log(c.page.Run("systemd-rehearse", "$host etcd", "$host latchkey", "--to latchkey etcd.db --rehearse", "--to etcd back.db --rehearse || true"))
 		l.check("second rehearsal")
 		t.Log(c.page.Run("systemd-back"))
 		l.check("move to etcd")
