@@ -15,9 +15,9 @@ const (
 // ErrVersionForRollback is returned by RecordRollback before all nodes support it.
 var ErrVersionForRollback = errors.New("the cluster version is too low to raise the revision; run latchkey upgrade finalize")
 
-// RollbackRecord says that the cluster has returned after another one had replaced it. See docs/design/rollback.md.
+// RollbackRecord says that the cluster has continued from older data. See docs/design/rollback.md.
 type RollbackRecord struct {
-	// Successor is the other cluster's ID.
+	// Successor is the ID of the cluster that had replaced this one, or 0 if this cluster's own backups showed the rollback.
 	Successor uint64 `json:"successor"`
 	// Revision is where this cluster has continued. All earlier revisions are compacted.
 	Revision int64 `json:"revision"`
@@ -25,7 +25,7 @@ type RollbackRecord struct {
 
 type rollbackCommand struct {
 	RollbackRecord
-	// Above is the revision of the successor's last backup.
+	// Above is the revision of the last backup that the cluster must pass.
 	Above int64 `json:"above"`
 }
 

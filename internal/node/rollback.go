@@ -68,11 +68,27 @@ func (n *Node) guardRollback(timeout time.Duration) {
 	if n.backups.store == nil {
 		return
 	}
+	revision := func(ctx context.Context) (int64, error) {
+		ctx, cancel := context.WithTimeoutCause(ctx, timeout, raft.ErrTimeout)
+		defer cancel()
+		return n.linearizableRevision(ctx)
+	}
 	g := rollback.New(rollback.Config{
-		Store: n.backups.store, Cluster: n.cluster, New: n.member.Founding(), Log: n.log,
-		Confirm: n.alarmBarrier.await, Revision: n.router.ClusterRevision, PeerChecked: n.member.PeerCheckedRollback,
+		Store: n.backups.store, Cluster: n.cluster, Member: n.cluster.MemberID(), New: n.member.Founding(), Log: n.log,
+		Confirm: n.alarmBarrier.await, Revision: revision, PeerChecked: n.member.PeerCheckedRollback,
 	})
 	n.rollback = rollbackGate{g, timeout}
 	n.life.Go(g.Run)
-	n.metrics.Flag("rollback_detected", "1 while the destination has backups of a cluster that had replaced this one.", g.Detected)
+	n.metrics.Flag("rollback_detected", "1 while the destination has backups of a history that this cluster has lost in a rollback.", g.Detected)
+}
+
+// linearizableRevision returns a revision that is at least that of every complete backup. Router.ClusterRevision may
+// be lower on a node without a replica of the only data shard, or on one that has missed a split.
+func (n *Node) linearizableRevision(ctx context.Context) (int64, error) {
+	if n.cluster.State().Order.Begun {
+		block, err := n.cluster.Newest(ctx)
+		return block.Newest, err
+	}
+	resp, err := n.router.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	return resp.GetHeader().GetRevision(), err
 }

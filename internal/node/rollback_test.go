@@ -114,11 +114,7 @@ func TestOldVolumesReturn(t *testing.T) {
 					u.post(409, "locks/acquire", acquireAsA, fmt.Sprint("l", i-2))
 					until(t, "the alert", func() bool { return measured(t, n)["latchkey_rollback_detected"] == 1 })
 				}
-				until(t, "a backup", func() bool {
-					all, _ := store.Candidates(t.Context(), n.backups.store)
-					own := all[n.cluster.ClusterID()]
-					return len(own) > 0 && own[0].Revision >= n.cluster.State().Cluster.Rollback.Revision
-				})
+				c.awaitBackupOf(n.cluster.State().Cluster.Rollback.Revision)
 				c.stop(c.machines...)
 			}
 		})
@@ -173,5 +169,70 @@ func TestRollingRestartIgnoresAStagingCopy(t *testing.T) {
 		if r := m.node.cluster.State().Cluster.Rollback; r.Revision != 0 {
 			t.Fatalf("%s has recorded %+v", m.name, r)
 		}
+	}
+}
+
+// awaitBackupOf waits for a scheduled backup that includes a revision.
+func (c *cluster) awaitBackupOf(revision int64) {
+	n := c.machines[0].node
+	until(c.t, "a backup", func() bool {
+		all, _ := store.Candidates(c.t.Context(), n.backups.store)
+		own := all[n.cluster.ClusterID()]
+		return len(own) > 0 && own[0].Revision >= revision
+	})
+}
+
+func TestReturnToADiskSnapshot(t *testing.T) {
+	t.Parallel()
+	for _, splits := range []string{"", "m"} {
+		t.Run("splits="+splits, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 1, "--backup-url", t.TempDir(), "--backup-interval=1s", "--initial-splits="+splits)
+			m, u := c.machines[0], &lockUser{T: t, c: c}
+			m.dir = t.TempDir()
+			c.start(m)
+			held := u.post(200, "locks/acquire", acquireAsA, "held").num("fencing_token")
+			c.stop(m)
+			snapshot := t.TempDir()
+			check(t, os.CopyFS(snapshot, os.DirFS(m.dir)))
+
+			c.start(m)
+			c.awaitBackupOf(u.post(200, "locks/acquire", acquireAsA, "backed up").num("fencing_token"))
+			last := u.post(200, "locks/acquire", acquireAsA, "l").num("fencing_token")
+			c.stop(m)
+
+			m.dir = snapshot
+			c.start(m)
+			if token := u.post(200, "locks/acquire", acquireAsA, "l").num("fencing_token"); token <= last {
+				t.Fatalf("token %d follows %d", token, last)
+			}
+			u.outlivesItsEntry("held", held, last)
+			until(t, "the alert", func() bool { return measured(t, m.node)["latchkey_rollback_detected"] == 1 })
+		})
+	}
+}
+
+// The node has missed the writes in the backup. With a replication factor, it never receives them.
+func TestLaggingNodeRecordsNoRollback(t *testing.T) {
+	t.Parallel()
+	for _, layout := range []string{"--initial-splits=", "--initial-splits=m", "--replication-factor=1"} {
+		t.Run(layout, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3, "--backup-url", t.TempDir(), "--backup-interval=1s", layout)
+			c.start(c.machines...)
+			lagging := c.machines[2]
+			if c.leader("k") == lagging.node {
+				lagging = c.machines[1]
+			}
+			c.stop(lagging)
+			written, err := c.leader("k").router.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+			check(t, err)
+			c.awaitBackupOf(written.Header.Revision)
+			c.start(lagging)
+			check(t, lagging.node.rollback.check(t.Context()))
+			if r := lagging.node.cluster.State().Cluster.Rollback; r.Revision != 0 {
+				t.Errorf("the node has recorded %+v", r)
+			}
+		})
 	}
 }

@@ -47,39 +47,50 @@ func (c catalog) later(self uint64) []uint64 {
 
 // finding is what the backups say about a rollback.
 type finding struct {
-	// successor is 0 if there is none. revision is that of its backups.
+	// revision is the highest one of the lost backups and the successors' backups, or 0 if there are none.
+	revision int64
+	// successor is 0 if there is none.
 	successor uint64
-	revision  int64
+	// current is the cluster's revision at the time of the finding.
+	current int64
 	// partial says that a header could not be read, so a later attempt may find more.
 	partial bool
 }
 
-// examine looks for a cluster that has replaced self and passed its current revision.
-func (c catalog) examine(ctx context.Context, s store.Store, self uint64, current int64) finding {
+func (f finding) rolledBack() bool { return f.revision != 0 }
+
+// examine looks for lost backups of self, and for a cluster that has replaced self and passed its current revision.
+func (c catalog) examine(ctx context.Context, s store.Store, self uint64, at position) finding {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
 	clock := func(t time.Time) int64 {
-		rev, _ := restore.FirstRevision(t, current)
+		rev, _ := restore.FirstRevision(t, at.current)
 		return rev
 	}
 	own := store.Rank(ctx, s, c[self], nil)
 	limit := max(clock(time.Now()), clock(c.last(self))) + maxLead // this node's clock may not be set yet
-	f := finding{revision: current}
+	f := finding{current: at.current, partial: slices.ContainsFunc(own, store.Candidate.Undecided)}
 	for _, other := range c.later(self) {
 		backups := store.Rank(ctx, s, c[other], nil)
-		f.partial = f.partial || slices.ContainsFunc(slices.Concat(own, backups), store.Candidate.Undecided)
+		f.partial = f.partial || slices.ContainsFunc(backups, store.Candidate.Undecided)
 		newest := backups[0].Revision
 		if backups[0].Err != nil || newest > limit {
 			var passed bool
-			if newest, passed = restore.FirstRevision(c.last(other), current); !passed {
+			if newest, passed = restore.FirstRevision(c.last(other), at.current); !passed {
 				continue
 			}
 		}
 		if newest > limit {
 			newest = clock(time.Now())
 		}
-		if newest > f.revision && !concurrent(own, backups) {
-			f.successor, f.revision = other, newest
+		if newest > max(f.revision, at.current) && !concurrent(own, backups) {
+			f.successor = other
+			f.revision = newest
+		}
+	}
+	for _, b := range own {
+		if at.lost(b) && b.Revision <= limit {
+			f.revision = max(f.revision, b.Revision)
 		}
 	}
 	return f

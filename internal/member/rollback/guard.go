@@ -1,4 +1,4 @@
-// Package rollback detects that a cluster has returned after a restored one had replaced it, and raises its revision.
+// Package rollback detects that a cluster has started on older data than its backups show, and raises its revision.
 // See docs/design/rollback.md.
 package rollback
 
@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// patience is how long a destination that cannot be listed delays writes, and listTimeout bounds one listing.
+	// patience is how long a destination that cannot be read delays writes, and listTimeout bounds one listing.
 	patience    = 5 * time.Second
 	listTimeout = 15 * time.Second
 	// maxDoubt is how long the node repeats a check whose evidence may be incomplete.
@@ -40,10 +40,13 @@ type Cluster interface {
 type Config struct {
 	Store   store.Store
 	Cluster Cluster
+	// Member is the node's ID in the names of its backups.
+	Member uint64
 	// New says that the node is an initial member at its first start, which delays no writes. Its cluster may be much older.
 	New bool
-	// Confirm passes a read barrier of the system shard, and Revision returns the cluster's current revision.
-	Confirm  func(context.Context) error
+	// Confirm passes a read barrier of the system shard.
+	Confirm func(context.Context) error
+	// Revision returns the cluster's revision. It must be linearizable, or a lagging node would record a rollback.
 	Revision func(context.Context) (int64, error)
 	// PeerChecked reports whether Guard.Checked holds on another member.
 	PeerChecked func(context.Context) bool
@@ -61,8 +64,18 @@ type Guard struct {
 	turn chan struct{}
 	// deferred is a finding that the cluster version keeps the node from recording; protected by turn.
 	deferred finding
-	// suspected says that a listing has shown a later cluster, so that writes wait for the result.
-	suspected, checked, detected atomic.Bool
+	// listed says that a listing has succeeded, and earlier are this member's backups in the first one; protected by turn.
+	//
+	// Invariant: this process has taken none of earlier, because Check fails until listed is set.
+	listed  bool
+	earlier []store.Entry
+	// start is position.start, or 0 before it is known.
+	start atomic.Int64
+	// overdue says that the patience has run out. Writes then wait only while suspected says that an attempt has
+	// seen a later cluster or a lost backup.
+	overdue, suspected atomic.Bool
+	// finished says that the node needs no further attempt. checked also holds if a peer has finished.
+	finished, checked, detected atomic.Bool
 }
 
 // New returns a guard, which the caller must run.
@@ -78,35 +91,53 @@ func New(c Config) *Guard {
 // Admitted is closed when the node may create keys.
 func (g *Guard) Admitted() <-chan struct{} { return g.admitted }
 
-// Checked reports whether the node has ruled a rollback out or recorded it.
+// Checked reports whether the node or a peer has ruled a rollback out or recorded it.
 func (g *Guard) Checked() bool { return g.checked.Load() }
-
-// Detected reports whether the destination has backups of a successor.
-func (g *Guard) Detected() bool { return g.detected.Load() }
 
 // Run repeats Check until it has a result, and then keeps Detected current until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
-	if persist(ctx, func() error { return g.c.Confirm(ctx) }) != nil {
+	if g.readStart(ctx) != nil {
 		return
 	}
 	overdue := time.AfterFunc(patience, func() {
-		if !g.suspected.Load() {
-			g.admit()
-		}
+		g.overdue.Store(true)
+		g.admitIfOverdue()
 	})
 	defer overdue.Stop()
 	for pause := minPause; ; pause = timing.Backoff(pause, minPause, maxPause) {
 		if err := g.Check(ctx); err != nil && ctx.Err() == nil && pause == minPause {
 			g.c.Log.Warn("cannot check the backups for a rollback; retrying", slog.String("error", err.Error()))
 		}
-		if g.Checked() || !timing.Sleep(ctx, pause) {
+		if g.finished.Load() || !timing.Sleep(ctx, pause) {
 			break
 		}
 	}
-	g.watchSuccessor(ctx)
+	g.watchAbandoned(ctx)
 }
 
-// Check makes one attempt, unless the node has a result. It must succeed before a backup, which would hide a successor.
+func (g *Guard) admitIfOverdue() {
+	if g.overdue.Load() && !g.suspected.Load() {
+		g.admit()
+	}
+}
+
+// readStart waits for a quorum and sets start, unless that is set.
+func (g *Guard) readStart(ctx context.Context) error {
+	if g.start.Load() != 0 {
+		return nil
+	}
+	if err := persist(ctx, func() error { return g.c.Confirm(ctx) }); err != nil {
+		return err
+	}
+	start, err := g.revision(ctx)
+	if err != nil {
+		return err
+	}
+	g.start.CompareAndSwap(0, start)
+	return nil
+}
+
+// Check makes one attempt, unless the node has a result. It must succeed before a backup, which would hide a rollback.
 func (g *Guard) Check(ctx context.Context) error {
 	select {
 	case g.turn <- struct{}{}:
@@ -114,56 +145,79 @@ func (g *Guard) Check(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if g.Checked() {
+	if g.finished.Load() {
 		return nil
 	}
-	final, err := g.investigate(ctx)
-	if err == nil {
-		err = persist(ctx, func() error { return g.confirmRisen(ctx) })
+	if err := g.readStart(ctx); err != nil {
+		return err
 	}
-	if err == nil {
-		g.checked.Store(final)
+	if g.deferred.rolledBack() {
+		return g.resolve(ctx, g.deferred)
+	}
+	if !g.Checked() && g.c.PeerChecked(ctx) {
+		if err := g.awaitRisen(ctx); err != nil {
+			return err
+		}
+		g.checked.Store(true)
 		g.admit()
 	}
-	if err == nil && !final && g.deferred.successor != 0 {
-		return system.ErrVersionForRollback
-	}
-	return err
+	return g.investigate(ctx)
 }
 
-// investigate records a rollback if it finds one, and reports whether the result is final.
-func (g *Guard) investigate(ctx context.Context) (final bool, _ error) {
-	if g.deferred.successor != 0 {
-		return g.record(ctx, g.deferred)
-	}
-	if g.c.PeerChecked(ctx) {
-		return true, nil
-	}
+// investigate lists the destination, and acts on what the backups say.
+func (g *Guard) investigate(ctx context.Context) error {
 	backups, err := list(ctx, g.c.Store)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+		return err
 	}
-	self, f, uptime := g.cluster(), finding{}, time.Since(g.started)
-	if g.c.New && len(backups[self.ID]) == 0 {
-		return true, nil
+	own := backups[g.cluster().ID]
+	if !g.listed {
+		g.listed = true
+		g.earlier = takenBy(g.c.Member, own)
 	}
-	// A cluster that began while this node was running has not replaced it.
-	maps.DeleteFunc(backups, func(id uint64, all []store.Entry) bool {
-		return id != self.ID && all[0].Age() >= 0 && all[0].Age() < uptime
-	})
-	// An operator may have moved the backups of a restored cluster away.
-	if len(backups.later(self.ID)) > 0 && (len(backups[self.ID]) > 0 || self.FirstRevision > 0) {
-		g.suspected.Store(true)
-		if f, err = g.examine(ctx, backups); err != nil {
-			return false, err
-		}
+	uptime := time.Since(g.started)
+	f, err := g.examine(ctx, g.relevant(backups, uptime))
+	if err != nil {
+		return err
 	}
-	if f.successor != 0 {
-		return g.record(ctx, f)
+	if f.rolledBack() {
+		g.report(f)
+		return g.resolve(ctx, f)
+	}
+	if err := g.awaitRisen(ctx); err != nil {
+		return err
 	}
 	// Without a backup from before the start, the destination may be an empty mount point. Names have whole seconds.
-	mounted := slices.ContainsFunc(backups[self.ID], func(e store.Entry) bool { return e.Age() > uptime+time.Second })
-	return mounted && !f.partial || uptime > maxDoubt, nil
+	mounted := slices.ContainsFunc(own, func(e store.Entry) bool { return e.Age() > uptime+time.Second })
+	switch {
+	case mounted && !f.partial, g.c.New && len(own) == 0, uptime > maxDoubt:
+		g.finish()
+	case f.partial:
+		g.suspected.Store(false)
+		g.admitIfOverdue()
+	default:
+		g.admit()
+	}
+	return nil
+}
+
+// relevant removes the other clusters that cannot be successors, whatever their revisions.
+func (g *Guard) relevant(backups catalog, uptime time.Duration) catalog {
+	self := g.cluster()
+	// An operator may have moved the backups of a restored cluster away.
+	replaceable := len(backups[self.ID]) > 0 || self.FirstRevision > 0 && !g.c.New
+	maps.DeleteFunc(backups, func(id uint64, all []store.Entry) bool {
+		// A cluster that began while this node was running has not replaced it.
+		beganLater := all[0].Age() >= 0 && all[0].Age() < uptime
+		return id != self.ID && (g.Checked() || !replaceable || beganLater)
+	})
+	return backups
+}
+
+func (g *Guard) finish() {
+	g.checked.Store(true)
+	g.finished.Store(true)
+	g.admit()
 }
 
 func (g *Guard) cluster() system.ClusterRecord {
@@ -181,44 +235,88 @@ func persist(ctx context.Context, step func() error) error {
 	return nil
 }
 
-// examine compares the backups with the cluster's revision, and reports a successor.
-func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
-	var current int64
-	if err := persist(ctx, func() (err error) {
-		current, err = g.c.Revision(ctx)
+// revision waits for the cluster's revision.
+func (g *Guard) revision(ctx context.Context) (revision int64, err error) {
+	err = persist(ctx, func() (err error) {
+		revision, err = g.c.Revision(ctx)
 		return err
-	}); err != nil {
-		return finding{}, err
-	}
-	f := backups.examine(ctx, g.c.Store, g.cluster().ID, current)
-	if f.successor != 0 {
-		g.detected.Store(true)
-		g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/operate/disasters.md",
-			slog.String("successor", fmt.Sprintf("%016x", f.successor)), slog.Int64("revision", current), slog.Int64("successor_revision", f.revision))
-	}
-	return f, nil
+	})
+	return revision, err
 }
 
-// record raises the revision above a successor's, and reports whether the cluster version has allowed that.
+// examine compares listed backups with the cluster's revision.
+func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
+	if len(backups) == 0 {
+		return finding{}, nil
+	}
+	if len(backups.later(g.cluster().ID)) > 0 {
+		g.suspected.Store(true)
+	}
+	current, err := g.revision(ctx)
+	if err != nil {
+		return finding{}, err
+	}
+	self := g.cluster()
+	at := position{start: g.start.Load(), earlier: g.earlier, current: current, rollback: self.Rollback.Revision}
+	return backups.examine(ctx, g.c.Store, self.ID, at), nil
+}
+
+// report raises the alert for a rollback, and logs it.
+func (g *Guard) report(f finding) {
+	g.detected.Store(true)
+	if f.successor == 0 {
+		g.c.Log.Error("this cluster has lost writes that its backups have, as after a return to a disk snapshot; raising the revision; see docs/operate/disasters.md",
+			slog.Int64("revision", g.start.Load()), slog.Int64("backup_revision", f.revision))
+		return
+	}
+	g.c.Log.Error("this cluster has returned with older data after another one had replaced it; raising the revision; see docs/operate/disasters.md",
+		slog.String("successor", fmt.Sprintf("%016x", f.successor)), slog.Int64("revision", f.current), slog.Int64("successor_revision", f.revision))
+}
+
+// resolve records a rollback and finishes the check. If the cluster version forbids that, it admits writes and defers the finding.
+func (g *Guard) resolve(ctx context.Context, f finding) error {
+	g.suspected.Store(true)
+	recorded, err := g.record(ctx, f)
+	if err != nil {
+		return err
+	}
+	if err := g.awaitRisen(ctx); err != nil {
+		return err
+	}
+	if recorded {
+		g.finish()
+		return nil
+	}
+	if g.deferred != f {
+		g.c.Log.Error("fencing tokens from before the rollback may repeat", slog.String("reason", system.ErrVersionForRollback.Error()))
+	}
+	g.deferred = f
+	g.admit()
+	return system.ErrVersionForRollback
+}
+
+// record raises the revision above a finding's, and reports whether the cluster version has allowed that.
 func (g *Guard) record(ctx context.Context, f finding) (recorded bool, err error) {
 	err = persist(ctx, func() error {
-		rev, _ := restore.FirstRevision(time.Now(), f.revision)
+		rev, _ := restore.FirstRevision(time.Now(), max(f.revision, f.current))
 		err := g.c.Cluster.RecordRollback(ctx, system.RollbackRecord{Successor: f.successor, Revision: rev}, f.revision)
-		if recorded = err == nil; !errors.Is(err, system.ErrVersionForRollback) {
-			return err
+		if errors.Is(err, system.ErrVersionForRollback) {
+			return nil
 		}
-		if g.deferred != f {
-			g.c.Log.Error("fencing tokens stay below the successor's", slog.String("reason", err.Error()))
-		}
-		g.deferred = f
-		return nil
+		recorded = err == nil
+		return err
 	})
 	return recorded, err
 }
 
+// awaitRisen waits until the last rollback, which any node may have recorded, has taken effect.
+func (g *Guard) awaitRisen(ctx context.Context) error {
+	return persist(ctx, func() error { return g.confirmRisen(ctx) })
+}
+
 var errBehind = errors.New("the data shard has not reached the rollback revision")
 
-// confirmRisen checks that the last rollback, which any node may have recorded, has taken effect.
+// confirmRisen is one attempt of awaitRisen.
 func (g *Guard) confirmRisen(ctx context.Context) error {
 	if err := g.c.Confirm(ctx); err != nil || g.cluster().Rollback.Revision == 0 {
 		return err
@@ -228,26 +326,4 @@ func (g *Guard) confirmRisen(ctx context.Context) error {
 		return errBehind
 	}
 	return err
-}
-
-// watchSuccessor lists the destination after each rollback, until the successor's backups are gone.
-func (g *Guard) watchSuccessor(ctx context.Context) {
-	var resolved system.RollbackRecord
-	for ctx.Err() == nil {
-		state, changed := g.c.Cluster.Changes()
-		r := state.Cluster.Rollback
-		if r == resolved {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-			}
-			continue
-		}
-		if backups, err := list(ctx, g.c.Store); err == nil {
-			if g.detected.Store(len(backups[r.Successor]) > 0); !g.Detected() {
-				resolved = r
-			}
-		}
-		timing.Sleep(ctx, maxPause)
-	}
 }

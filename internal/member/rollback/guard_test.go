@@ -19,7 +19,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-const self, other, current = 1, 2, 100
+const self, other, current, member = 1, 2, 100, 7
 
 // taken is a backup of some minutes ago. It is unreadable if its revision is 0.
 type taken struct {
@@ -32,8 +32,12 @@ type taken struct {
 type world struct {
 	store.Store
 	*Guard
-	hangs, peer, noQuorum, held, emptied atomic.Bool
+	hangs, peer, noQuorum, held, emptied, getFails atomic.Bool
+	// written is how far the cluster's revision is above current.
+	written atomic.Int64
 
+	// mu protects files.
+	mu    sync.Mutex
 	files map[string][]byte
 	state atomic.Pointer[system.State]
 }
@@ -45,11 +49,15 @@ func (w *world) List(ctx context.Context, _ string) ([]string, error) {
 	if w.emptied.Load() {
 		return nil, nil
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	return slices.Collect(maps.Keys(w.files)), ctx.Err()
 }
 
 func (w *world) Get(_ context.Context, name string) (io.ReadCloser, int64, error) {
-	if w.files[name] == nil {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.files[name] == nil || w.getFails.Load() {
 		return nil, 0, backup.ErrUnreadable
 	}
 	return io.NopCloser(bytes.NewReader(w.files[name])), int64(len(w.files[name])), nil
@@ -66,6 +74,22 @@ func (w *world) RecordRollback(_ context.Context, r system.RollbackRecord, _ int
 	}
 	w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self, Rollback: r}})
 	return nil
+}
+
+// add stores a backup that a node took.
+func (w *world) add(t *testing.T, b taken, node uint64) {
+	t.Helper()
+	id := store.ID{Cluster: b.cluster, Sequence: uint64(len(w.files)), Started: time.Now().Add(-time.Duration(b.ago) * time.Minute).Unix(), Node: node}
+	var file bytes.Buffer
+	if b.revision != 0 {
+		if err := backup.Save(&file, b.revision, func(*backup.Writer) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.files[id.Name()] = file.Bytes()
+	w.files[id.ChecksumName()] = nil
 }
 
 // expect checks the guard after some time.
@@ -93,20 +117,15 @@ func run(t *testing.T, backups []taken, test func(*testing.T, *world)) {
 		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)))
 		w := &world{files: make(map[string][]byte)}
 		w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self}})
-		for i, b := range backups {
-			id := store.ID{Cluster: b.cluster, Sequence: uint64(i), Started: time.Now().Add(-time.Duration(b.ago) * time.Minute).Unix()}
-			var file bytes.Buffer
-			if b.revision != 0 {
-				if err := backup.Save(&file, b.revision, func(*backup.Writer) error { return nil }); err != nil {
-					t.Fatal(err)
-				}
-			}
-			w.files[id.Name()], w.files[id.ChecksumName()] = file.Bytes(), nil
+		for _, b := range backups {
+			w.add(t, b, member)
 		}
 		w.Guard = New(Config{
-			Store: w, Cluster: w, Log: slog.New(slog.DiscardHandler),
-			Confirm:     func(context.Context) error { return nil },
-			Revision:    func(context.Context) (int64, error) { return max(current, w.cluster().Rollback.Revision), nil },
+			Store: w, Cluster: w, Member: member, Log: slog.New(slog.DiscardHandler),
+			Confirm: func(context.Context) error { return nil },
+			Revision: func(context.Context) (int64, error) {
+				return max(current+w.written.Load(), w.cluster().Rollback.Revision), nil
+			},
 			PeerChecked: func(context.Context) bool { return w.peer.Load() },
 		})
 		var running sync.WaitGroup
@@ -135,7 +154,6 @@ func TestSuccessor(t *testing.T) {
 		"only a stranger's backups":     {[]taken{{other, 5, 1000}}, false},
 		"a predecessor":                 {[]taken{{other, 9, 1000}, {self, 5, 90}}, false},
 		"a cluster with lower tokens":   {[]taken{{self, 9, 90}, {other, 5, 95}}, false},
-		"a copy with failing reads":     {[]taken{{other, 9, 0}, {self, 7, 0}, {other, 5, 0}}, false},
 		"a copy that runs concurrently": {[]taken{{other, 9, 1000}, {self, 7, 90}, {other, 5, 2000}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -147,6 +165,13 @@ func TestSuccessor(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCopyWithFailingReadsIsNoSuccessor(t *testing.T) {
+	run(t, []taken{{other, 9, 0}, {self, 7, 0}, {other, 5, 0}}, func(t *testing.T, w *world) {
+		t.Helper()
+		w.expect(t, patience+time.Millisecond, true, false)
+	})
 }
 
 func TestUnreachableDestination(t *testing.T) {

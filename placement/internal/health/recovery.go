@@ -71,8 +71,8 @@ func (c *checking) checkRecoverySettings() {
 
 func (c *checking) checkRestore() {
 	if c.sum(vitals.RollbackDetected).Value > 0 {
-		c.problems.add("this cluster has returned on older data: a cluster that was restored from its backups ran while it was down",
-			"finalize any held upgrade, decide which data to keep (see docs/operate/disasters.md), and only then move the other cluster's backups out of --backup-url")
+		c.problems.add("this cluster has returned on older data, such as a disk snapshot: --backup-url has backups with writes that it lacks",
+			"finalize any held upgrade, decide which data to keep (see docs/operate/disasters.md), and only then move those backups out of --backup-url")
 	}
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {
 		c.warnings.add(fmt.Sprintf("the cluster restored a backup automatically %v ago, and lost all writes after that backup", seconds(age)),
