@@ -9,6 +9,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/backup/restore"
@@ -39,7 +40,7 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	}
 	return datadir.Make(fsys, c.DataDir, write, identify, func(dir *datadir.Dir) error {
 		return readBackup(fsys, dir, func(r io.Reader, size int64) error {
-			return tablesOf(fsys, dir).Write(r, size, stateOptions(fsys, pebbleLogger{log: slog.New(slog.DiscardHandler)}, 0))
+			return tablesOf(fsys, dir).Write(r, size, tableOptions(fsys))
 		})
 	})
 }
@@ -62,7 +63,7 @@ func (n *Node) loadBackup(o *Options) error {
 			"to form one cluster, restore again on every node with that --initial-cluster", slog.Int("members", max(len(id.Nodes), 1)))
 	}
 	tables := tablesOf(o.StateFS, n.dir)
-	switch err := tables.Ingest(n.state, n.dir.Temp()); {
+	switch err := tables.Ingest(n.state, tableOptions(o.StateFS), n.dir.Temp()); {
 	case err == nil:
 		return nil
 	case !errors.Is(err, restore.ErrNoTables):
@@ -99,6 +100,11 @@ func tablesOf(fsys vfs.FS, dir *datadir.Dir) *restore.Tables {
 		ReplicaID: member.ReplicaIn(id), Splits: id.Restore.Splits, Omitted: id.Restore.Plan.Omitted(id.NodeID), NoQuotas: id.Restore.NoQuotas,
 		Bump: id.Restore.Bump, MarkCompacted: id.Restore.MarkCompacted,
 	}}
+}
+
+// tableOptions returns the options with which the prepared tables are written and verified.
+func tableOptions(fsys vfs.FS) *pebble.Options {
+	return stateOptions(fsys, pebbleLogger{log: slog.New(slog.DiscardHandler)}, 0)
 }
 
 // readBackup passes the backup of a restored directory to load.

@@ -2,11 +2,13 @@ package node
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	raftvfs "github.com/lni/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -26,6 +29,11 @@ const restoredTables = "/latchkey/restore/tables/"
 func TestFirstStartUsesRestoredTables(t *testing.T) {
 	t.Parallel() // most of the time it waits
 	c := &crashable{t: t, node: startNode(t, vfs.NewMem(), raftvfs.NewMem())}
+	// Pebble reads a table's first and last block when it ingests the table. The damage must lie between them.
+	for i := range 6 {
+		_, err := c.node.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, "large", i), Value: []byte(strings.Repeat(rand.Text(), 160))})
+		check(t, err)
+	}
 	fill(c)
 	want, err := c.everything(0)
 	check(t, err)
@@ -47,12 +55,17 @@ func TestFirstStartUsesRestoredTables(t *testing.T) {
 		}
 	}
 	zeroed := func(b []byte) []byte { return make([]byte, len(b)) }
+	flipped := func(b []byte) []byte {
+		b[len(b)/3] ^= 1
+		return b
+	}
 	for name, damage := range map[string]func(vfs.FS) error{
 		"intact":                  nil,
 		"restored by release 1.1": func(disk vfs.FS) error { return disk.RemoveAll("/latchkey/restore/tables") },
 		"missing table":           func(disk vfs.FS) error { return disk.Remove(restoredTables + "restored-0.sst") },
 		"truncated table":         rewrite("restored-0.sst", func(b []byte) []byte { return b[:len(b)/2] }),
 		"damaged last table":      rewrite("restored-1.sst", zeroed),
+		"flipped bit":             rewrite("restored-0.sst", flipped),
 		"damaged index":           rewrite("index.json", zeroed),
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -33,7 +33,7 @@ var ErrNoTables = errors.New("restore: the directory has no tables for this stat
 var errUnordered = errors.New("the backup's keys are out of order")
 
 // Tables is a directory of Pebble tables with the records that Load would write. A node ingests them by hard links,
-// without reading their keys. See docs/design/backups.md.
+// without rewriting their keys. See docs/design/backups.md.
 type Tables struct {
 	// FS is the file system, and Dir the directory in it.
 	FS  vfs.FS
@@ -109,8 +109,8 @@ func (t *Tables) writeIndex(sizes []int64) error {
 }
 
 // Ingest durably adds the tables to an empty db, and leaves Dir unchanged. temp is a directory on db's file system.
-// After an error db may have some of the keys, and Load can still complete it.
-func (t *Tables) Ingest(db *pebble.DB, temp string) error {
+// state has db's options. After an error db may have some of the keys, and Load can still complete it.
+func (t *Tables) Ingest(db *pebble.DB, state *pebble.Options, temp string) error {
 	sizes, err := t.readIndex()
 	if err != nil {
 		return err
@@ -126,6 +126,10 @@ func (t *Tables) Ingest(db *pebble.DB, temp string) error {
 		links = append(links, t.path(temp, i))
 		if err := t.link(t.path(t.Dir, i), links[i], size); err != nil {
 			return err
+		}
+		// Pebble would find most damage only when it reads the keys, after the node has deleted the backup.
+		if err := verifyTable(t.FS, links[i], state); err != nil {
+			return fmt.Errorf("verify %s: %w", t.path(t.Dir, i), err)
 		}
 	}
 	last := len(links) - 1
