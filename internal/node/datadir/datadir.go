@@ -68,11 +68,6 @@ const (
 const Lost = "or replace the node: remove the member, add it again, and start it with an empty " +
 	"directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
-// etcdParts are what etcd keeps below a data directory: its state, and its log unless
-// that is kept elsewhere.
-// The last one is found if the path names the member directory itself.
-var etcdParts = []string{"member/snap", "member/wal", "snap/db"}
-
 var (
 	// ErrInUse is returned when another process uses the directory.
 	ErrInUse = errors.New("data directory is in use by another process")
@@ -244,33 +239,6 @@ func lockError(path string, err error) error {
 		return fmt.Errorf("lock data directory %s: %w", path, err)
 	}
 	return fmt.Errorf("%w: %s (%w)", ErrInUse, path, err)
-}
-
-// refuseEtcd refuses to make a node where etcd kept one: it would be empty, and so would
-// a cluster of such nodes be that took the place of etcd's. Nothing is changed. A node
-// that has been made or restored stays one, whatever lies beside it.
-func refuseEtcd(c Config) error {
-	d := &Dir{fs: c.FS, path: c.Path}
-	if _, err := d.read(); err != nil || d.id.decided() {
-		return nil //nolint:nilerr // open says what is wrong
-	}
-	for _, dir := range []string{c.Path, c.Former} {
-		if dir == "" {
-			continue
-		}
-		for _, part := range etcdParts {
-			path := c.FS.PathJoin(dir, part)
-			_, err := c.FS.Stat(path)
-			if err == nil {
-				return fmt.Errorf("%w: found %s, which Latchkey cannot read; create a cluster in another --data-dir from an etcd snapshot "+
-					"(latchkey snapshot restore), or copy the keys with etcdctl make-mirror (see docs/operate/migration.md)", ErrEtcd, path)
-			}
-			if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-				return fmt.Errorf("check for etcd data: %w", err)
-			}
-		}
-	}
-	return nil
 }
 
 // makeDurably makes a directory, and those above it, such that they are there
