@@ -150,6 +150,26 @@ func TestValidateFailsLikeAStart(t *testing.T) {
 	}
 }
 
+func TestNoClusterAboveADataDirectory(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	dir := t.TempDir()
+	nested := filepath.Join(dir, "restored")
+	_, stop := startNode(t, nodeFlags(nested))
+	stop()
+	for _, name := range []string{"a", "b"} {
+		_ = os.Symlink(".", filepath.Join(dir, name)) // Windows may deny it
+	}
+	validates(t, nodeFlags(dir), nil, exitUsage, nested, "set --data-dir")
+	if t.Failed() {
+		return // the node would serve forever
+	}
+	var out bytes.Buffer
+	if code := run(true, nodeFlags(dir), nil, &out, &out); code != exitUsage || !strings.Contains(out.String(), nested) {
+		t.Errorf("exit code %d:\n%s", code, &out)
+	}
+	validates(t, nodeFlags(nested), nil, 0)
+}
+
 func TestValidateIsOnlyAFlag(t *testing.T) {
 	file := t.TempDir() + "/latchkey.yaml"
 	must(t, os.WriteFile(file, []byte("validate: true\n"), 0o600))

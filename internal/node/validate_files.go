@@ -34,7 +34,11 @@ func (v *validation) checkDirectory() *datadir.Identity {
 		}
 	}
 	v.checkPermissions()
-	id, err := datadir.Inspect(datadir.Config{FS: vfs.Default, Path: c.DataDir, LogShards: uint64(c.LogShards), Former: c.EtcdDataDir})
+	open := datadir.Config{FS: vfs.Default, Path: c.DataDir, LogShards: uint64(c.LogShards), Former: c.EtcdDataDir}
+	if c.ClusterState == config.ExistingCluster {
+		open.Join = func(string) (datadir.Identity, error) { return datadir.Identity{}, errors.ErrUnsupported }
+	}
+	id, err := datadir.Inspect(open)
 	switch {
 	case errors.Is(err, datadir.ErrTorn) && c.AutoRepair:
 		v.warn("the node would need --auto-repair to start: %w", err)
@@ -62,11 +66,12 @@ func (v *validation) checkPermissions() {
 	}
 	entries, err := os.ReadDir(dir)
 	v.add(SeverityError, err)
+	seen := map[string]bool{dir: true}
 	for _, e := range entries {
 		if e.Name() == "lost+found" {
 			continue
 		}
-		denied := inaccessible(filepath.Join(dir, e.Name()))
+		denied := inaccessible(filepath.Join(dir, e.Name()), seen)
 		if len(denied) == 0 {
 			continue
 		}
@@ -82,8 +87,14 @@ func (v *validation) checkPermissions() {
 }
 
 // inaccessible returns an error for each file or directory under path that the user cannot read and write.
-// It follows symbolic links, as a node does.
-func inaccessible(path string) (denied []error) {
+// It follows symbolic links, as a node does, and skips the resolved paths in seen.
+func inaccessible(path string, seen map[string]bool) (denied []error) {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		if seen[resolved] {
+			return nil
+		}
+		seen[resolved] = true
+	}
 	info, err := os.Stat(path)
 	var entries []fs.DirEntry
 	switch {
@@ -100,7 +111,7 @@ func inaccessible(path string) (denied []error) {
 	}
 	for _, e := range entries {
 		if e.Name() != "lost+found" {
-			denied = append(denied, inaccessible(filepath.Join(path, e.Name()))...)
+			denied = append(denied, inaccessible(filepath.Join(path, e.Name()), seen)...)
 		}
 	}
 	return denied

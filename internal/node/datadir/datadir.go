@@ -158,6 +158,9 @@ func (id *Identity) format() int {
 // decided reports whether the directory was initialized or restored.
 func (id *Identity) decided() bool { return id.Whole || id.Restore != nil }
 
+// admitted reports whether a cluster has admitted this instance.
+func (id *Identity) admitted() bool { return id.Joining && id.NodeID != 0 }
+
 // Member is one of a cluster's first nodes.
 type Member struct {
 	ID   uint64 `json:"id,string"`
@@ -276,12 +279,7 @@ func (d *Dir) open(c Config) error {
 	if err != nil {
 		return err
 	}
-	if found {
-		err = d.check(c)
-	} else {
-		err = d.refuseParts()
-	}
-	if err != nil {
+	if err := d.refuseUnfit(c, found); err != nil {
 		return err
 	}
 	if err := d.syncInherited(); err != nil {
@@ -339,7 +337,8 @@ func (d *Dir) refuseParts() error {
 				ErrTorn, d.path, part, identityFile, Lost)
 		}
 	}
-	if _, err := d.fs.Stat(d.fs.PathJoin(d.path, restoreDir)); err == nil {
+	restore := d.fs.PathJoin(d.path, restoreDir)
+	if _, err := d.fs.Stat(restore); err == nil && !isDataDir(d.fs, restore) {
 		return fmt.Errorf("%w: %s %s", ErrTorn, d.path, unfinishedRestore)
 	}
 	return nil
@@ -357,7 +356,7 @@ func (d *Dir) create(c Config) error {
 			ErrTorn, d.path, identityFile, d.Backup())
 	case c.Join != nil:
 		return d.join(c)
-	case d.id.Joining && d.id.NodeID != 0: // the cluster has admitted this instance
+	case d.id.admitted():
 		return nil
 	case d.id.Listed && len(c.New.Nodes) <= 1: // a restart without the cluster flags must not create a cluster of one
 		c.New = d.id
