@@ -31,7 +31,9 @@ type connection struct {
 	// keepAlive is the idle time after which the client pings a node, or 0 for no pings. keepAliveTimeout is the time
 	// for the response, or 0 for dialTimeout.
 	keepAlive, keepAliveTimeout time.Duration
-	refusals                    refusals
+	// awaitStragglers makes requireOneCluster wait for every endpoint until its timeout.
+	awaitStragglers bool
+	refusals        refusals
 }
 
 // at returns a connection with the same settings and only one endpoint.
@@ -55,6 +57,10 @@ func (c *connection) addresses() []string {
 	return slices.DeleteFunc(all, func(address string) bool { return address == "" })
 }
 
+func (c *connection) usesTLS() bool {
+	return c.requireTLS || !c.tls.Empty() || c.tls.TrustedCAFile != "" || c.tls.InsecureSkipVerify || strings.HasPrefix(c.endpoints, "https://")
+}
+
 // bounded returns a context for one request.
 func (c *connection) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, c.commandTimeout, errNoAnswer)
@@ -64,6 +70,9 @@ var errNoAnswer = errors.New("no response within --command-timeout; check --endp
 
 // open returns a client, which the caller closes. It retries a login that times out during an election.
 func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
+	if err := c.requireOneCluster(ctx); err != nil {
+		return nil, err
+	}
 	config := clientv3.Config{
 		Endpoints: c.addresses(), DialTimeout: c.dialTimeout,
 		DialKeepAliveTime: c.keepAlive, DialKeepAliveTimeout: cmp.Or(c.keepAliveTimeout, c.dialTimeout),
@@ -77,7 +86,7 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	if c.token != "" {
 		config.Username, config.Password, config.Token = "", "", c.token
 	}
-	if c.requireTLS || !c.tls.Empty() || c.tls.TrustedCAFile != "" || c.tls.InsecureSkipVerify || strings.HasPrefix(c.endpoints, "https://") {
+	if c.usesTLS() {
 		var err error
 		if config.TLS, err = c.tls.ClientConfig(); err != nil {
 			return nil, fmt.Errorf("TLS: %w", err)
@@ -95,6 +104,22 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// callAnonymously sends one request without a login. It fails at once if the node is unreachable.
+func (c *connection) callAnonymously(ctx context.Context, address, method string, request, response any) error {
+	etcd, err := (&connection{endpoints: address, tls: c.tls, requireTLS: c.usesTLS(), commandTimeout: c.commandTimeout}).open(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = etcd.Close() }()
+	// A stream bypasses the client's retries of unary calls.
+	stream, err := etcd.ActiveConnection().NewStream(ctx, new(grpc.StreamDesc), method)
+	if err != nil {
+		return err
+	}
+	_ = stream.SendMsg(request) // RecvMsg returns the error
+	return stream.RecvMsg(response)
 }
 
 // dial is clientv3.New, but abandons the login if ctx ends. The client outlives ctx.

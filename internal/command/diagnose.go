@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -60,18 +59,7 @@ func diagnose(ctx context.Context, failure error) []string {
 
 // ping sends an anonymous request that fails at once if the node is unreachable or has no leader.
 func (c *connection) ping(ctx context.Context, address string) error {
-	etcd, err := (&connection{endpoints: address, tls: c.tls, requireTLS: c.requireTLS, commandTimeout: c.commandTimeout}).open(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = etcd.Close() }()
-	// A stream bypasses the client's retries of unary calls.
-	stream, err := etcd.ActiveConnection().NewStream(clientv3.WithRequireLeader(ctx), new(grpc.StreamDesc), pb.Maintenance_Status_FullMethodName)
-	if err != nil {
-		return err
-	}
-	_ = stream.SendMsg(new(pb.StatusRequest)) // RecvMsg returns the error
-	return stream.RecvMsg(new(pb.StatusResponse))
+	return c.callAnonymously(clientv3.WithRequireLeader(ctx), address, pb.Maintenance_Status_FullMethodName, new(pb.StatusRequest), new(pb.StatusResponse))
 }
 
 func (c *connection) explainPing(err error) string {

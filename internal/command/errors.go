@@ -28,8 +28,11 @@ type listError struct {
 func (e *listError) Error() string { return e.text }
 
 // reword replaces an error's text. It drops the gRPC status, so that the error is not explained twice, and keeps
-// only errNoAnswer, which diagnose needs.
+// only errNoAnswer and the items of a listError, which diagnose needs.
 func reword(err error, text string) error {
+	if list, ok := errors.AsType[*listError](err); ok {
+		return &listError{text, list.items}
+	}
 	if errors.Is(err, errNoAnswer) {
 		return &messageError{text, errNoAnswer}
 	}

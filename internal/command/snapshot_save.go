@@ -124,6 +124,9 @@ func (v *saver) save(ctx context.Context, path string) (savedBackup, error) {
 
 // fetch writes a verified backup to f. It tries each endpoint at most once.
 func (v *saver) fetch(ctx context.Context, f *os.File) (savedBackup, error) {
+	if err := v.requireOneCluster(ctx); err != nil {
+		return savedBackup{}, err
+	}
 	for left := v.addresses(); ; {
 		v.progress.set("connecting")
 		node, err := v.chooseNode(ctx, left)
