@@ -5,8 +5,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -62,6 +60,11 @@ func (l *laggingUsers) ProveAuthDisabled(ctx context.Context, users *auth.State)
 	return true, nil
 }
 
+func (l *laggingUsers) KnownAuthEpoch() uint64 {
+	users, _ := l.Users(context.Background())
+	return users.Epoch
+}
+
 func (l *laggingUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 	l.learned.Store(true)
 	return l.Users(ctx)
@@ -69,9 +72,7 @@ func (l *laggingUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 
 func (r *running) anonymousWatcher(t *testing.T) *watcher {
 	t.Helper()
-	stream, err := r.watch.Watch(t.Context())
-	check(t, err)
-	return &watcher{t, stream}
+	return r.watcherOf(t.Context(), t)
 }
 
 // putBelow writes k without passing the services.
@@ -132,7 +133,7 @@ func TestUnprovedWatchEndsWhenAuthIsEnabled(t *testing.T) {
 	r.enableUsersByHash(t)
 	lagging.learned.Store(true)
 	r.putBelow(t)
-	wantAuthEnabled(t, w)
+	w.wantForbidden()
 }
 
 func TestFurtherWatchesWaitForNoLeader(t *testing.T) {
@@ -146,69 +147,19 @@ func TestFurtherWatchesWaitForNoLeader(t *testing.T) {
 			w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 1, 1)
 			lagging.learned.Store(true)
 			r.putBelow(t)
-			wantAuthEnabled(t, w)
+			w.wantForbidden()
 		})
 	}
 }
 
-// heldProofs blocks each confirmation of the auth state until the test gives its result.
-type heldProofs struct {
-	knownUsers
-
-	results chan bool
-}
-
-func (h heldProofs) ProveAuthDisabled(context.Context, *auth.State) (proved bool, err error) {
-	return <-h.results, nil
-}
-
-func TestConfirmationCoversOnlyEarlierWatches(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, users := &assumption{users: auth.New()}, heldProofs{results: make(chan bool)}
-		add := func(n int) {
-			for range n {
-				if a.add() {
-					go a.confirm(t.Context(), users)
-				}
-			}
-			synctest.Wait()
-		}
-		prove := func(proved, unconfirmed bool) {
-			t.Helper()
-			users.results <- proved
-			time.Sleep(2 * confirmationRetryPause)
-			if a.unconfirmed() != unconfirmed {
-				t.Fatalf("%d of %d watches are confirmed", a.confirmed, a.created)
-			}
-		}
-		add(1)
-		add(100)
-		prove(true, true)
-		prove(true, false)
-		add(1)
-		prove(false, true)
-		prove(true, false)
-	})
-}
-
-func wantAuthEnabled(t *testing.T, w *watcher) {
-	t.Helper()
-	resp, err := w.stream.Recv()
-	if err == nil {
-		t.Fatalf("an event after auth was enabled: %v", resp)
-	}
-	wantStatus(t, err, codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
-}
-
-// As in etcd, a watch is authorized only at its creation.
-func TestProvedWatchOutlastsEnablingAuth(t *testing.T) {
+func TestProvedWatchEndsWhenAuthIsEnabled(t *testing.T) {
 	r, lagging := startLagging(t)
 	w := r.anonymousWatcher(t)
 	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
 	r.enableUsersByHash(t)
 	lagging.learned.Store(true)
 	r.putBelow(t)
-	w.want(events(0, 2, putEvent("k", "v", 2, 2, 1)))
+	w.wantForbidden()
 }
 
 // A change waits for a quorum, which may return only after the node has given up confirming that auth is disabled.

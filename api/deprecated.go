@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"math"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -123,6 +124,15 @@ type adaptedUsers struct{ releasedUsers }
 // ProveAuthDisabled falls back to ProveUsers.
 func (u adaptedUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
 	return true, u.ProveUsers(ctx, users)
+}
+
+// KnownAuthEpoch falls back to the epoch of Users. If that fails, no state is new enough, so long calls pause.
+func (u adaptedUsers) KnownAuthEpoch() uint64 {
+	users, err := u.Users(context.Background())
+	if err != nil {
+		return math.MaxUint64
+	}
+	return users.Epoch
 }
 
 func adaptCluster(c Cluster) contract.Cluster {

@@ -74,7 +74,7 @@ func (s *electionService) Leader(
 // Observe sends each leader and each value that it proclaims.
 func (s *electionService) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
 	return s.etcdLocks.run(stream.Context(), apierr.ErrCampaignLost, func(ctx context.Context) error {
-		return s.etcdLocks.locks.Observe(ctx, r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
+		return s.etcdLocks.locks.Observe(keepLogin(ctx), r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
 			return stream.Send(&v3electionpb.LeaderResponse{Header: s.etcdLocks.headers.of(rev), Kv: leader})
 		})
 	})

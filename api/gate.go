@@ -31,8 +31,9 @@ const maxChecks = 4
 
 // gate authenticates callers, and authorizes watches and the calls that are not about keys.
 type gate struct {
-	users  contract.Users
-	tokens auth.Tokens
+	users    contract.Users
+	follower *authFollower
+	tokens   auth.Tokens
 	// tokensPending is Config.TokensPending.
 	tokensPending func() bool
 	// certificates is set if the common name of a client certificate identifies a user.
@@ -63,8 +64,16 @@ var (
 // identify returns this node's auth state and the caller's identity.
 func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error) {
 	users, err := g.users.Users(ctx)
-	if err != nil || !users.Enabled {
+	if err != nil {
 		return users, auth.Identity{}, err
+	}
+	return g.identifyIn(ctx, users)
+}
+
+// identifyIn returns the caller's identity in an auth state. It returns a newer state if the caller's login is newer.
+func (g *gate) identifyIn(ctx context.Context, users *auth.State) (_ *auth.State, _ auth.Identity, err error) {
+	if !users.Enabled {
+		return users, auth.Identity{}, nil
 	}
 	if auth.From(ctx) == auth.Server {
 		return users, auth.Server, nil // the server's own calls (lockStore.AsServer) need no credentials
@@ -74,8 +83,9 @@ func (g *gate) identify(ctx context.Context) (*auth.State, auth.Identity, error)
 			return users, auth.Identity{}, apierr.ErrNoLeader
 		}
 		login := keptLoginOf(ctx)
-		if id, ok := login.identify(users); ok {
-			return users, id, nil
+		if user := login.kept(); user != nil {
+			id, err := identifyKept(users, user)
+			return users, id, err
 		}
 		id, ok := g.tokens.Identify(token, users.Revision)
 		// The login may have been at a node that is ahead of this one.
@@ -166,7 +176,7 @@ func (g *gate) required(ctx context.Context, needs need) (recheck func() error, 
 		if !needs.newest {
 			return nil
 		}
-		if _, err := g.confirm(ctx, users, needs); !errors.Is(err, errUnconfirmed) {
+		if err := g.confirm(ctx, users, needs); !errors.Is(err, errUnconfirmed) {
 			return apierr.Status(err)
 		}
 		return nil
@@ -179,8 +189,8 @@ var errUnconfirmed = errors.New("cannot confirm that the auth state is current")
 
 // confirm asks a leader whether the auth state that authorized a call (users) is current. If it is stale,
 // confirm catches up and authorizes the call again. If auth is disabled and no leader responds, a read-only
-// call is still allowed, and confirm returns the unconfirmed state as assumed.
-func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (assumed *auth.State, err error) {
+// call is still allowed.
+func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (err error) {
 	for attempt := 1; ; attempt++ {
 		confirmed := true
 		if users.Enabled {
@@ -190,23 +200,21 @@ func (g *gate) confirm(ctx context.Context, users *auth.State, needs need) (assu
 		}
 		switch {
 		case err == nil && !confirmed && needs.changes:
-			return nil, g.checkNewest(ctx, needs)
-		case err == nil && !confirmed:
-			return users, nil
+			return g.checkNewest(ctx, needs)
 		case errors.Is(err, raft.ErrTimeout):
-			return nil, fmt.Errorf("%w: %w", errUnconfirmed, err)
+			return fmt.Errorf("%w: %w", errUnconfirmed, err)
 		case !errors.Is(err, router.ErrOutdated) || attempt == maxChecks:
-			return nil, err
+			return err
 		}
 		if err := g.catchUp(ctx, err); err != nil {
-			return nil, err
+			return err
 		}
 		now, id, err := g.identify(ctx)
 		if err == nil {
 			err = needs.check(now, id)
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 		users = now
 	}
@@ -233,31 +241,23 @@ func (g *gate) catchUp(ctx context.Context, err error) error {
 	return err
 }
 
-// stillAssumes reports whether an unconfirmed auth state is current as far as this node knows. It contacts no leader.
-func (g *gate) stillAssumes(ctx context.Context, assumed *auth.State) bool {
-	users, err := g.users.Users(ctx)
-	return err == nil && users.Epoch == assumed.Epoch && g.users.ProveUsers(ctx, users) == nil
-}
-
-// authorizeWatch decides whether the caller may watch a range. It uses the newest permissions, because the watch
-// would keep a revoked one for good.
+// authorizeWatch decides whether the caller may watch a range. It uses the newest permissions, so that a node that
+// lags does not serve history to a caller who has lost them.
 func (g *gate) authorizeWatch(ctx context.Context, key, end []byte) watchAuth {
-	var assumed *auth.State
+	// The stream may have a login already, but each new watch needs a valid token.
+	login := new(keptLogin)
+	ctx = login.in(ctx)
 	mayRead := func(users *auth.State, id auth.Identity) error { return users.Read(id, key, end) }
 	users, id, err := g.identify(ctx)
 	if err == nil {
 		err = mayRead(users, id)
 	}
 	if err == nil {
-		assumed, err = g.confirm(ctx, users, need{check: mayRead})
+		err = g.confirm(ctx, users, need{check: mayRead})
 	}
 	switch {
-	case err == nil && assumed != nil:
-		return watchAuth{disabled: assumed, assumed: true}
-	case err == nil && !users.Enabled:
-		return watchAuth{disabled: users}
 	case err == nil:
-		return watchAuth{}
+		return watchAuth{users: users, user: login.kept()}
 	case errors.Is(err, auth.ErrInvalidToken), errors.Is(err, auth.ErrOldRevision), errors.Is(err, router.ErrOutdated),
 		errors.Is(err, auth.ErrUserEmpty), errors.Is(err, auth.ErrPermissionDenied):
 		return watchAuth{reason: apierr.Status(err).Error()}
@@ -280,7 +280,7 @@ func checked[Response any](
 			err = needs.check(users, id)
 		}
 		if err == nil && needs.newest {
-			_, err = g.confirm(ctx, users, needs)
+			err = g.confirm(ctx, users, needs)
 		}
 		if err != nil {
 			return resp, apierr.Status(err)

@@ -5,8 +5,10 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/validate"
@@ -57,6 +59,11 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 	if err := validate.RangeStream(r); err != nil {
 		return err
 	}
+	permitted, done := s.gate.whilePermitted(stream, func(users *auth.State, id auth.Identity) error {
+		return users.Read(id, r.GetKey(), r.GetRangeEnd())
+	})
+	defer done()
+	stream = &grpc.GenericServerStream[pb.RangeRequest, pb.RangeStreamResponse]{ServerStream: permitted}
 	ctx := stream.Context()
 	if ctx.Err() != nil {
 		return apierr.EndOf(ctx)

@@ -10,11 +10,25 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // AsServer returns a context that passes authentication.
 func (lockStore) AsServer(ctx context.Context) context.Context {
 	return auth.With(ctx, auth.Server)
+}
+
+// Permit requires read permission for the queue, and for a waiter also write permission for its entry.
+func (s lockStore) Permit(access contract.QueueAccess) contract.Permit {
+	return s.kv.gate.permit(func(users *auth.State, id auth.Identity) error {
+		prefix := []byte(access.Prefix)
+		err := users.Read(id, prefix, keys.PrefixEnd(prefix))
+		if err != nil || access.Entry == "" {
+			return err
+		}
+		return users.Write(id, []byte(access.Entry), nil)
+	})
 }
 
 // Rejected reports whether a status means that the request was refused before it could apply.

@@ -290,7 +290,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 // Watch streams a lock's events.
 func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStreamingServer[latchkeyv1.WatchResponse]) error {
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, s.locks.Watch(ctx, r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
+		return struct{}{}, s.locks.Watch(keepLogin(ctx), r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
 			var ageMs *int64
 			if r.GetFromRevision() > 0 && len(events) > 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 )
 
-// keptLogin holds the user of a call that waits for a lock, so that the call may outlast its token. Each step of the call
+// keptLogin holds the user of a long call, so that the call may outlast its token. Each step of the call
 // is still checked against the user's current permissions. A nil keptLogin keeps nothing.
 type keptLogin struct{ user atomic.Pointer[auth.User] }
 
@@ -36,14 +36,19 @@ func (l *keptLogin) keep(users *auth.State, id auth.Identity) {
 	}
 }
 
-// identify returns the user remembered for the call. ok is false if there is none, or it was deleted or its password changed.
-func (l *keptLogin) identify(users *auth.State) (id auth.Identity, ok bool) {
+// kept returns the remembered user as it was at the time, or nil.
+func (l *keptLogin) kept() *auth.User {
 	if l == nil {
-		return id, false
+		return nil
 	}
-	kept := l.user.Load()
-	if kept == nil || users.Users[kept.Name] == nil || !bytes.Equal(users.Users[kept.Name].Hash, kept.Hash) {
-		return id, false
+	return l.user.Load()
+}
+
+// identifyKept returns the identity of a remembered user, unless it was deleted or its password has changed.
+func identifyKept(users *auth.State, kept *auth.User) (auth.Identity, error) {
+	now := users.Users[kept.Name]
+	if now == nil || !bytes.Equal(now.Hash, kept.Hash) {
+		return auth.Identity{}, auth.ErrInvalidToken
 	}
-	return auth.Identity{User: kept.Name, Revision: users.Revision, Known: true}, true
+	return auth.Identity{User: kept.Name, Revision: users.Revision, Known: true}, nil
 }

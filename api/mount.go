@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 
+	"google.golang.org/grpc"
+
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
@@ -14,6 +16,11 @@ type host struct {
 
 // RequireRoot checks the caller against the newest users and roles.
 func (h host) RequireRoot(ctx context.Context) error { return h.gate.require(ctx, needRoot) }
+
+// WhileRoot returns a stream that sends only while the caller has the root role.
+func (h host) WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func()) {
+	return h.gate.whilePermitted(stream, needRoot.check)
+}
 
 // Audit runs a change and writes its audit record.
 func (h host) Audit(ctx context.Context, action, target string, change func() error) error {

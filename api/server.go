@@ -168,12 +168,12 @@ func NewServer(c Config) (*Server, error) {
 			ErrorLog:          slog.NewLogLogger(c.Log.Handler(), slog.LevelDebug),
 		}
 	}
-	s.startBackground()
+	s.startBackground(services.gate.follower)
 	return s, nil
 }
 
 // startBackground starts the goroutines that Stop ends.
-func (s *Server) startBackground() {
+func (s *Server) startBackground(follower *authFollower) {
 	c := &s.config
 	s.background = lifetime.New(context.Background())
 	s.background.Go(func(ctx context.Context) { s.streams.watchLeader(ctx, c.Backend.Cluster, c.ElectionTimeout) })
@@ -182,6 +182,7 @@ func (s *Server) startBackground() {
 	})
 	s.background.Go(func(context.Context) { s.served("pipe", s.inner.Serve(s.pipe)) })
 	s.background.Go(s.watchBudgets)
+	s.background.Go(func(ctx context.Context) { follower.run(ctx, c.ElectionTimeout) })
 }
 
 // options returns the options of a gRPC server. most bounds the concurrent calls of a connection.

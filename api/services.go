@@ -41,7 +41,10 @@ func (s *Server) services() *services {
 	admit := &admission{
 		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}
-	gate := &gate{users: b.Users, tokens: c.Tokens, tokensPending: c.TokensPending, certificates: c.CertificateUsers, log: s.log}
+	gate := &gate{
+		users: b.Users, follower: newAuthFollower(b.Users), tokens: c.Tokens, tokensPending: c.TokensPending,
+		certificates: c.CertificateUsers, log: s.log,
+	}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate, usage: c.Usage, onLockTxn: c.OnLockTxn}
 	leases := &leaseService{
 		leases: b.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,

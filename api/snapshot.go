@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/backup"
@@ -27,6 +28,9 @@ var errBackupSize = errors.New("the backup's size changed while it was sent; ret
 
 // Snapshot sends a backup of the keyspace in chunks, and last its SHA-256. It uses no disk space.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
+	permitted, done := s.gate.whilePermitted(stream, needRoot.check)
+	defer done()
+	stream = &grpc.GenericServerStream[pb.SnapshotRequest, pb.SnapshotResponse]{ServerStream: permitted}
 	ctx := stream.Context()
 	recheck, err := s.gate.required(ctx, needRoot)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
@@ -54,6 +55,8 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 		watches: make(map[int64]*watch),
 	}
 	defer w.group.Close()
+	w.permit = s.gate.permit(w.findForbidden)
+	defer w.permit.Close()
 	w.group.Pace(stream.Context())
 	s.metrics.streams.Inc()
 	defer func() {
@@ -66,7 +69,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	w.in = receive(s.streams, stream.Recv)
 	defer w.in.close()
 	defer w.stopTicker()
-	ctx, cancel := context.WithCancel(stream.Context())
+	ctx, cancel := context.WithCancel(keepLogin(stream.Context()))
 	defer w.authorizing.Wait()
 	defer cancel()
 	err := w.run(ctx)
@@ -79,7 +82,9 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 // watch is a stream's state for one watch.
 type watch struct {
 	// grant is the watch's reservation in the watcher budget.
-	grant    budget.Grant
+	grant budget.Grant
+	// key and end are the range as the client wrote it.
+	key, end []byte
 	fragment bool
 	// notify is set if the client has requested progress notifications.
 	notify bool
@@ -103,8 +108,11 @@ type watchStream struct {
 	// check, further requests wait but events are still sent. authorizing counts the stream's background auth goroutines.
 	authorized  chan watchAuth
 	authorizing sync.WaitGroup
-	// assumption is nil unless the last authorization found auth disabled. It must be checked before events are sent.
-	assumption *assumption
+	// authDisabled is the auth state of the last authorization if that found auth disabled, and otherwise nil.
+	authDisabled *auth.State
+	// permit checks all watches after an auth change. forbidden has the errors of those that it has yet to cancel.
+	permit    *callPermit
+	forbidden map[int64]error
 
 	watches map[int64]*watch
 	// nextID is the next candidate for a server-assigned watch ID.
@@ -174,6 +182,8 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		return endOfInput(err)
 	case <-tick:
 		w.tickDue = true
+	case <-w.permit.Changed():
+		return w.checkPermit(ctx)
 	case <-w.group.Ready():
 	case <-ctx.Done():
 		return apierr.EndOf(ctx)
@@ -195,7 +205,7 @@ func (w *watchStream) serve(ctx context.Context, r *pb.WatchRequest) error {
 	case *pb.WatchRequest_CreateRequest:
 		return w.authorize(ctx, u.CreateRequest)
 	case *pb.WatchRequest_CancelRequest:
-		return w.cancel(u.CancelRequest.GetWatchId())
+		return w.cancel(u.CancelRequest.GetWatchId(), "")
 	case *pb.WatchRequest_ProgressRequest:
 		// A stream without watches ignores progress requests.
 		if len(w.watches) > 0 {
@@ -235,7 +245,7 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	}
 	rev := w.group.Add(id, o)
 	w.service.metrics.watchers.Inc()
-	w.watches[id] = &watch{grant: grant, fragment: r.GetFragment(), notify: r.GetProgressNotify()}
+	w.watches[id] = &watch{grant: grant, key: key, end: end, fragment: r.GetFragment(), notify: r.GetProgressNotify()}
 	if r.GetProgressNotify() {
 		w.startTicker()
 	}
@@ -263,8 +273,8 @@ func (w *watchStream) admit(r *pb.WatchCreateRequest, key, end []byte) (id int64
 	return id, ""
 }
 
-// cancel ends a watch and sends the response. It ignores an unknown ID.
-func (w *watchStream) cancel(id int64) error {
+// cancel ends a watch and sends the response. It ignores an unknown ID. reason is empty if the client has asked.
+func (w *watchStream) cancel(id int64, reason string) error {
 	if w.watches[id] == nil {
 		return nil
 	}
@@ -272,7 +282,7 @@ func (w *watchStream) cancel(id int64) error {
 	w.watches[id].grant.Release()
 	delete(w.watches, id)
 	w.service.metrics.watchers.Dec()
-	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.current(), WatchId: id, Canceled: true})
+	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.current(), WatchId: id, Canceled: true, CancelReason: reason})
 }
 
 // sendBatch sends the next batch of events of any watch; it reports whether there
@@ -285,12 +295,15 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	if !ok {
 		return false, nil
 	}
-	if err := w.checkAssumption(ctx); err != nil {
+	if w.watches[b.ID] == nil {
+		invariant.Violated("batch of watch %d, which the stream does not have", b.ID)
+	}
+	if err := w.checkPermit(ctx); err != nil {
 		return false, err
 	}
 	state := w.watches[b.ID]
 	if state == nil {
-		invariant.Violated("batch of watch %d, which the stream does not have", b.ID)
+		return true, nil // the check has canceled the watch
 	}
 	resp := &pb.WatchResponse{
 		Header:          w.service.headers.of(b.Rev),
@@ -332,7 +345,7 @@ func (w *watchStream) sendProgress(ctx context.Context) (more bool, err error) {
 		w.due = true
 	}
 	if w.due {
-		return false, w.notify()
+		return false, w.notify(ctx)
 	}
 	return false, nil
 }
@@ -350,7 +363,7 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 		}
 	}
 	for ; ok && w.progressRequests > 0; w.progressRequests-- {
-		if err := w.stream.Send(w.progressAt(rev, noWatch)); err != nil {
+		if err := w.sendProgressAt(ctx, rev, noWatch); err != nil {
 			return false, err
 		}
 	}
@@ -359,7 +372,7 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 }
 
 // notify sends the pending progress notifications. A notification stays pending until its watch's progress revision is known.
-func (w *watchStream) notify() error {
+func (w *watchStream) notify(ctx context.Context) error {
 	w.due = false
 	for id, state := range w.watches {
 		if !state.due {
@@ -371,15 +384,22 @@ func (w *watchStream) notify() error {
 		if !ok {
 			continue
 		}
-		if err := w.stream.Send(w.progressAt(rev, id)); err != nil {
+		if err := w.sendProgressAt(ctx, rev, id); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *watchStream) progressAt(rev, id int64) *pb.WatchResponse {
-	return &pb.WatchResponse{Header: w.service.headers.of(rev), WatchId: id}
+// sendProgressAt sends the progress of a watch, or of the stream for noWatch.
+func (w *watchStream) sendProgressAt(ctx context.Context, rev, id int64) error {
+	if err := w.checkPermit(ctx); err != nil {
+		return err
+	}
+	if id != noWatch && w.watches[id] == nil {
+		return nil // the check has canceled the watch
+	}
+	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.of(rev), WatchId: id})
 }
 
 // startTicker starts the ticker for progress notifications. The interval has jitter, so that clients that connected

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,10 +14,9 @@ type watchAuth struct {
 	request *pb.WatchCreateRequest
 	// reason is etcd's cancel reason if the watch is denied, and otherwise empty.
 	reason string
-	// disabled is set, to the local auth state, if the watch is allowed only because auth is disabled. assumed is
-	// true if no leader has confirmed that auth is disabled.
-	disabled *auth.State
-	assumed  bool
+	// users is the node's auth state when it authorized the watch. user is the user of the caller's token, or nil.
+	users *auth.State
+	user  *auth.User
 	// err is set if the permissions could not be checked. It ends the stream, so that the client tries another node.
 	err error
 }
@@ -38,11 +36,9 @@ func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) e
 	if r.GetStartRevision() < 0 {
 		return w.refuse(apierr.ReasonCompacted)
 	}
-	if w.stillAssumes(ctx) {
-		return w.createAssuming(ctx, r)
-	}
-	if err := w.checkAssumption(ctx); err != nil {
-		return err
+	// clientv3 creates one watch at a time, so it would otherwise need a read barrier for each watch that it resumes.
+	if w.authDisabled != nil && w.authDisabled.Epoch >= w.service.gate.users.KnownAuthEpoch() {
+		return w.create(r)
 	}
 	authorized := make(chan watchAuth, 1)
 	w.authorized = authorized
@@ -58,19 +54,25 @@ func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) e
 // finishCreate creates or rejects a watch after its authorization.
 func (w *watchStream) finishCreate(ctx context.Context, v watchAuth) error {
 	w.authorized = nil
-	if err := cmp.Or(v.err, w.checkAssumption(ctx)); err != nil {
-		return err
+	if v.err != nil {
+		return v.err
 	}
 	if v.reason != "" {
 		return w.refuse(v.reason)
 	}
-	if w.assumption = nil; v.disabled != nil {
-		w.assumption = &assumption{users: v.disabled}
+	w.authDisabled = nil
+	if !v.users.Enabled {
+		w.authDisabled = v.users
 	}
-	if v.assumed {
-		return w.createAssuming(ctx, v.request)
+	if v.user != nil {
+		keptLoginOf(ctx).user.Store(v.user)
 	}
-	return w.create(v.request)
+	if err := w.create(v.request); err != nil {
+		return err
+	}
+	// The permit may have passed a later change while this watch was being authorized.
+	w.permit.rewind(v.users.Epoch)
+	return w.checkPermit(ctx)
 }
 
 // refuse sends the response that rejects a create request.

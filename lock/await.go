@@ -69,7 +69,14 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 			return got.err
 		case <-w.soon:
 			soon()
+		case <-w.permit.Changed():
+			if err := w.permit.Check(ctx); err != nil {
+				return err
+			}
 		case p := <-w.moved:
+			if err := w.permit.Check(ctx); err != nil {
+				return err
+			}
 			if p.Before != t.before {
 				t.before = p.Before
 				t.r.Moved(t.name, p)

@@ -216,12 +216,7 @@ func (c *contender) await(ctx context.Context) error {
 		return err
 	}
 	defer leave()
-	var t turn
-	select {
-	case t = <-w.turn:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	t := w.awaitTurn(ctx)
 	if t.err != nil {
 		return t.err
 	}
@@ -236,6 +231,22 @@ func (c *contender) await(ctx context.Context) error {
 	header.Revision = max(header.Revision, t.rev)
 	c.kv, c.first, c.waited, c.header = kv, true, true, header
 	return nil
+}
+
+// awaitTurn returns the waiter's turn, or one with the error that has ended the wait.
+func (w *waiter) awaitTurn(ctx context.Context) turn {
+	for {
+		select {
+		case t := <-w.turn:
+			return t
+		case <-w.permit.Changed():
+			if err := w.permit.Check(ctx); err != nil {
+				return turn{err: err}
+			}
+		case <-ctx.Done():
+			return turn{err: ctx.Err()}
+		}
+	}
 }
 
 // withdraw removes a failed call from the queue. It is idempotent.

@@ -77,6 +77,9 @@ type routerHost struct{}
 // AsServer returns a context with the server's identity.
 func (routerHost) AsServer(ctx context.Context) context.Context { return auth.With(ctx, auth.Server) }
 
+// Permit returns a permit that never ends, because the router authorizes only single requests.
+func (routerHost) Permit(contract.QueueAccess) contract.Permit { return endlessPermit{} }
+
 // Rejected reports whether the router refused a request.
 func (routerHost) Rejected(err error) bool {
 	return mvcc.Rejected(err) || errors.Is(err, router.ErrSeveralShards) || errors.Is(err, auth.ErrPermissionDenied)
@@ -95,3 +98,14 @@ func (routerHost) Stopping(ctx context.Context) bool { return errors.Is(context.
 
 // MinTTL returns one second.
 func (routerHost) MinTTL() int64 { return 1 }
+
+type endlessPermit struct{}
+
+// Check returns nil.
+func (endlessPermit) Check(context.Context) error { return nil }
+
+// Changed is never readable.
+func (endlessPermit) Changed() <-chan struct{} { return nil }
+
+// Close does nothing.
+func (endlessPermit) Close() {}

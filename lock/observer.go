@@ -14,9 +14,10 @@ import (
 // Observe calls emit for each leader of an election and each value that it proclaims, with the revision at which it was
 // seen. It returns when ctx ends, or with the error of emit or of a watch. As in etcd, a failed read just ends it.
 func (s *Service) Observe(ctx context.Context, name []byte, emit func(leader *mvccpb.KeyValue, rev int64) error) error {
-	o := observer{watchers: s.clientWatchers(ctx), emit: emit}
-	defer o.watchers.Close()
 	prefix := prefixOf(name)
+	o := s.newObserver(ctx, prefix)
+	defer o.close()
+	o.emit = emit
 	for {
 		resp, err := s.store.Read(ctx, contract.Query{Range: oldest(prefix)})
 		switch {
@@ -33,16 +34,23 @@ func (s *Service) Observe(ctx context.Context, name []byte, emit func(leader *mv
 	}
 }
 
-// clientWatchers returns watchers whose events count against the budgets of the client of ctx.
-func (s *Service) clientWatchers(ctx context.Context) contract.WatchGroup {
-	w := s.node.NewWatchGroup()
-	w.Pace(ctx)
-	return w
+// newObserver returns an observer of a queue for the client of ctx, against whose budgets its events count. The client
+// must read the queue before the observer watches it, and close the observer.
+func (s *Service) newObserver(ctx context.Context, prefix string) *observer {
+	o := &observer{watchers: s.node.NewWatchGroup(), permit: s.host.Permit(contract.QueueAccess{Prefix: prefix})}
+	o.watchers.Pace(ctx)
+	return o
 }
 
-// observer is one call of Observe.
+func (o *observer) close() {
+	o.permit.Close()
+	o.watchers.Close()
+}
+
+// observer is one call of Observe or Watch.
 type observer struct {
 	watchers contract.WatchGroup
+	permit   contract.Permit
 	emit     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it
 	// again if there still is not.
@@ -90,6 +98,9 @@ func (o *observer) watch(ctx context.Context, opts mvcc.WatchOptions, see func(*
 	defer o.watchers.Remove(only)
 	for {
 		b, ok, err := o.watchers.Poll()
+		if err == nil {
+			err = o.permit.Check(ctx)
+		}
 		switch {
 		case err != nil:
 			return err
@@ -121,6 +132,7 @@ func (o *observer) await(ctx context.Context) error {
 	}
 	select {
 	case <-o.watchers.Ready():
+	case <-o.permit.Changed():
 	case <-pause.Done():
 	}
 	return ctx.Err()

@@ -89,6 +89,8 @@ type waiter struct {
 	ownKey string
 	// tr follows the queue, from join on.
 	tr *tracker
+	// permit is set by subscribe. Only the waiting call uses it.
+	permit contract.Permit
 	// alone says that the waiter's turn comes when there is nothing before it, whatever
 	// the entries say of themselves.
 	alone bool

@@ -76,15 +76,21 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, emit func(
 	if from > 0 {
 		there, start = nil, from
 	}
-	p := &progress{watchers: s.clientWatchers(ctx), emit: emit}
-	defer p.watchers.Close()
+	o := s.newObserver(ctx, prefix)
+	defer o.close()
+	p := &progress{watchers: o.watchers, emit: func(rev int64, events []Event) error {
+		if err := o.permit.Check(ctx); err != nil { // a progress revision does not pass the observer's check
+			return err
+		}
+		return emit(rev, events)
+	}}
 	if err := p.send(start-1, there); err != nil {
 		return err
 	}
-	o := observer{watchers: p.watchers, idle: func(ctx context.Context) (time.Duration, error) {
+	o.idle = func(ctx context.Context) (time.Duration, error) {
 		next, err := p.report()
 		return min(next, v.learn(ctx)), err
-	}}
+	}
 	err = o.watch(ctx, mvcc.WatchOptions{Key: span.Key, End: span.RangeEnd, Start: start}, func(b *mvcc.WatchBatch) (bool, error) {
 		return false, v.seeAll(ctx, b.Events, p.send)
 	})

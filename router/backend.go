@@ -31,6 +31,11 @@ func (b backend) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) e
 	return b.writeSnapshot(ctx, w, w, true)
 }
 
+// KnownAuthEpoch returns the highest epoch of the node's auth state and of the barriers that its watchers have passed.
+func (b backend) KnownAuthEpoch() uint64 {
+	return max(b.knownUsers().Epoch, uint64(b.authEpoch.Load()))
+}
+
 // NewWatchGroup returns the group as the contract's interface.
 func (b backend) NewWatchGroup() contract.WatchGroup { return backendGroup{b.Router.NewWatchGroup()} }
 

@@ -127,7 +127,7 @@ type Router struct {
 	idleBefore map[uint64]contract.Idle
 	// started is when the router was created.
 	started time.Time
-	// authEpoch is the highest auth epoch barrier seen at a holder or in an earlier routing, so it outlives replaced shards.
+	// authEpoch is the highest auth epoch barrier seen at a holder, by a watcher or in an earlier routing, so it outlives replaced shards.
 	authEpoch atomic.Int64
 	// shown is the highest revision that clients have seen from this node.
 	shown atomic.Int64

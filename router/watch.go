@@ -244,10 +244,23 @@ func (g *WatchGroup) Poll() (mvcc.WatchBatch, bool, error) {
 
 func (f *feed) poll() (mvcc.WatchBatch, bool, error) {
 	if f.merged == nil {
-		return f.group.Poll()
+		return f.pollShard()
 	}
 	return f.merged.poll()
 }
+
+// pollShard returns the next batch of the feed's own shard.
+func (f *feed) pollShard() (mvcc.WatchBatch, bool, error) {
+	b, ok, err := f.group.Poll()
+	if ok {
+		f.noteAuthEpoch()
+	}
+	return b, ok, err
+}
+
+// noteAuthEpoch raises the node's known auth epoch to the shard's barrier. It must follow each read of events or
+// progress, so that their receiver's permission is checked against every earlier auth change.
+func (f *feed) noteAuthEpoch() { raiseTo(&f.g.r.authEpoch, int64(f.d.Fence().Epoch)) }
 
 // Progress returns a revision, at least the shown one, up to which Poll has returned all events of all watchers. ok is
 // false if the group is empty, or if a watcher lags, starts in the future or has ended. later means that the obstacle
@@ -326,6 +339,7 @@ func (p *progress) add(f *feed, of func() (rev int64, ok bool)) bool {
 	}
 	// Read the progress after the target is resolved, because until then more events at or below the target could arrive.
 	rev, ok := of()
+	f.noteAuthEpoch()
 	if !ok && f.group.Held() {
 		p.later = true // retry when the key locks change, which may produce no event for these watchers
 		return true

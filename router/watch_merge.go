@@ -122,7 +122,7 @@ func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 func (m *mergedWatcher) fill() (compacted int64, err error) {
 	for _, p := range m.subWatchers {
 		for len(p.buffered) == 0 {
-			b, ok, err := p.feed.group.Poll()
+			b, ok, err := p.feed.pollShard()
 			if err != nil || b.CompactRev != 0 {
 				return b.CompactRev, err
 			}

@@ -50,6 +50,8 @@ type LockHost interface {
 	// AsServer returns a context whose requests need no credentials. It is for
 	// undoing what an authorized request wrote.
 	AsServer(ctx context.Context) context.Context
+	// Permit returns the permit of a call that has been authorized, and goes on to follow a queue.
+	Permit(access QueueAccess) Permit
 	// Rejected reports whether an error means that the request was not applied and that a retry would
 	// fail too.
 	Rejected(err error) bool

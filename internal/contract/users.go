@@ -17,6 +17,9 @@ type Users interface {
 	ProveUsers(ctx context.Context, users *auth.State) error
 	// ProveAuthDisabled is ProveUsers for a state with auth disabled. proved is false if no leader has responded.
 	ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
+	// KnownAuthEpoch returns the highest auth epoch that this node knows of. It covers every change that was acknowledged
+	// before an event that a WatchGroup has returned was written. It is called for each message, so it must be cheap.
+	KnownAuthEpoch() uint64
 	// ConfirmUsers returns the newest state.
 	ConfirmUsers(ctx context.Context) (*auth.State, error)
 }

@@ -31,6 +31,10 @@ func (h *laggingHost) RequireRoot(context.Context) error {
 	return nil
 }
 
+func (*laggingHost) WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func()) {
+	return stream, func() {}
+}
+
 func (*laggingHost) Audit(_ context.Context, _, _ string, change func() error) error { return change() }
 
 func (*laggingHost) Status(err error) error { return err }

@@ -33,27 +33,29 @@ type guarded struct {
 	*testcert.Files
 
 	t             *testing.T
+	node          *Node
 	secure, plain string
 	log           transcript
 }
 
-func startGuarded(t *testing.T) *guarded {
+func startGuarded(t *testing.T, flags ...string) *guarded {
 	t.Helper()
 	addrs, err := freeport.Addrs(3)
 	check(t, err)
 	g := &guarded{Files: testcert.NewFiles(t), t: t, secure: addrs[0], plain: addrs[1]}
 	testcert.Write(t, g.Path("jwt"), []byte("signing key"))
 	urls, m := "https://"+g.secure+",http://"+g.plain, &machine{}
-	c, err := config.Parse([]string{
+	c, err := config.Parse(append([]string{
 		"--listen-client-urls", urls, "--advertise-client-urls", urls, "--listen-peer-urls", "http://" + addrs[2], "--bcrypt-cost=4",
 		"--cert-file", g.Path("server.pem"), "--key-file", g.Path("server.key"), "--trusted-ca-file", g.Path("ca.pem"), "--client-cert-auth",
 		"--auth-token", "jwt,sign-method=HS256,priv-key=" + g.Path("jwt"), "--initial-cluster-token", clusterToken,
 		"--cors=http://allowed.test", "--host-whitelist=127.0.0.1", "--data-dir=/data",
-	}, nil)
+	}, flags...), nil)
 	check(t, err)
 	m.wipe()
 	m.node, err = Start(Options{Config: c, StateFS: m.state, RaftFS: m.raft, Log: slog.New(slog.NewTextHandler(&g.log, nil))})
 	check(t, err)
+	g.node = m.node
 	t.Cleanup(func() { (&cluster{t: t}).stop(m) })
 	users, ctx := pb.NewAuthClient(g.dial("root")), t.Context()
 	succeed := func(_ any, err error) { check(t, err) }

@@ -161,7 +161,9 @@ func (p *placement) Drain(ctx context.Context, r *latchkeyv1.DrainRequest) (*lat
 
 // MoveReplica moves a replica and waits for the end of the move.
 func (p *placement) MoveReplica(r *latchkeyv1.MoveReplicaRequest, stream grpc.ServerStreamingServer[latchkeyv1.MoveProgress]) error {
-	ctx := stream.Context()
+	permitted, done := p.host.WhileRoot(stream)
+	defer done()
+	ctx := permitted.Context()
 	if err := p.change(ctx, "MoveReplica", fmt.Sprintf("shard %d from %q to %q", r.GetShard(), r.GetFrom(), r.GetTo()), func() error {
 		state := p.s.c.Cluster.State()
 		from, err := findNode(state, r.GetFrom())
@@ -173,12 +175,12 @@ func (p *placement) MoveReplica(r *latchkeyv1.MoveReplicaRequest, stream grpc.Se
 			return err
 		}
 		return p.s.c.Driver.Move(ctx, r.GetShard(), from, to, func() {
-			_ = stream.Send(new(latchkeyv1.MoveProgress)) // a broken stream ends ctx
+			_ = permitted.SendMsg(new(latchkeyv1.MoveProgress)) // the last message reports a failure
 		})
 	}); err != nil {
 		return err
 	}
-	return stream.Send(&latchkeyv1.MoveProgress{Result: p.s.listChanged(ctx)})
+	return permitted.SendMsg(&latchkeyv1.MoveProgress{Result: p.s.listChanged(ctx)})
 }
 
 // findNode returns the member with a name, or else with a hexadecimal ID.

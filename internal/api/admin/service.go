@@ -117,15 +117,17 @@ func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) err
 }
 
 func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(control.Progress)) error) error {
-	ctx := stream.Context()
+	permitted, done := p.host.WhileRoot(stream)
+	defer done()
+	ctx := permitted.Context()
 	// Quoting keeps binary keys, and the borders between keys, in a JSON log.
 	err := p.change(ctx, action, fmt.Sprintf("%q", keys), func() error {
 		return run(ctx, func(at control.Progress) {
-			_ = stream.Send(&latchkeyv1.ReshardProgress{Reshard: reshardOf(at)}) // a broken stream ends ctx
+			_ = permitted.SendMsg(&latchkeyv1.ReshardProgress{Reshard: reshardOf(at)}) // the last message reports a failure
 		})
 	})
 	if err != nil {
 		return err
 	}
-	return stream.Send(&latchkeyv1.ReshardProgress{Result: p.s.listChanged(ctx)})
+	return permitted.SendMsg(&latchkeyv1.ReshardProgress{Result: p.s.listChanged(ctx)})
 }

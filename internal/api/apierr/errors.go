@@ -66,8 +66,11 @@ var (
 	ErrStreamSort    = Unimplemented("RangeStream does not support custom sort orders")
 	ErrStreamFilter  = Unimplemented("RangeStream does not support revision filters")
 	errSeveralShards = Unimplemented(severalShards)
-	ErrAuthEnabled   = status.Error(codes.Unavailable, "latchkey: authentication was enabled; create the watches again")
 	ErrPanic         = status.Error(codes.Internal, "latchkey: internal error")
+
+	// ErrWatchesForbidden has code Unavailable, so that etcd's clients log in and resume, and learn the cause if that fails.
+	ErrWatchesForbidden = status.Error(codes.Unavailable,
+		"latchkey: the login or the permission of these watches has ended; log in and create the watches again")
 
 	errTooManyHolds = status.Errorf(codes.ResourceExhausted,
 		"latchkey: the client has too many holds on this lock (at most %d); release some first", lock.MaxHolds)

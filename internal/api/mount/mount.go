@@ -21,6 +21,9 @@ type Service interface {
 type Host interface {
 	// RequireRoot returns a gRPC error if authentication is enabled and the caller lacks the root role.
 	RequireRoot(ctx context.Context) error
+	// WhileRoot returns a stream that sends only while the caller has the root role. The handler must pass the stream's
+	// context to RequireRoot before it sends, and call done when it ends.
+	WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func())
 	// Audit runs an administrative change and logs its caller, target and result.
 	Audit(ctx context.Context, action, target string, change func() error) error
 	// Status translates an error of a lower layer into etcd's. It keeps gRPC errors.

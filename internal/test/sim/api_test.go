@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"net"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -22,17 +21,20 @@ type backend struct{ *router.Router }
 func (backend) Status() api.NodeStatus                   { return api.NodeStatus{} }
 func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
 
+// userNames accepts a user's name as a token.
+type userNames struct{ auth.Tokens }
+
+func (userNames) Identify(token string, revision uint64) (auth.Identity, bool) {
+	return auth.Identity{User: token, Revision: revision, Known: true}, true
+}
+
 // listenAPI serves the process's gRPC API in memory.
 func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) {
 	c, b := p.node.c, p.router.Backend()
-	tokens, _, err := auth.NewTokens("simple", time.Minute)
-	if err != nil {
-		c.tb.Fatal(err)
-	}
 	server, err := api.NewServer(api.Config{
 		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange,
 		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
-		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Stranded: p.router.Stranded, Tokens: tokens, DisableGateway: true,
+		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Stranded: p.router.Stranded, Tokens: userNames{}, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})
 	if err != nil {
