@@ -104,7 +104,7 @@ func (g *gate) identifyIn(ctx context.Context, users *auth.State) (_ *auth.State
 	}
 	if g.certificates {
 		if name, ok := commonName(ctx); ok {
-			return users, auth.Identity{User: name, Revision: users.Revision, Known: true}, nil
+			return users, identityOf(users, name), nil
 		}
 	}
 	return users, auth.Identity{}, nil

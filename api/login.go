@@ -50,5 +50,10 @@ func identifyKept(users *auth.State, kept *auth.User) (auth.Identity, error) {
 	if now == nil || !bytes.Equal(now.Hash, kept.Hash) {
 		return auth.Identity{}, auth.ErrInvalidToken
 	}
-	return auth.Identity{User: kept.Name, Revision: users.Revision, Known: true}, nil
+	return identityOf(users, kept.Name), nil
+}
+
+// identityOf returns the identity of a user whose credential stays valid across auth changes.
+func identityOf(users *auth.State, name string) auth.Identity {
+	return auth.Identity{User: name, Revision: users.Revision, Known: true}
 }

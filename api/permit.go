@@ -49,10 +49,26 @@ func (p *callPermit) Check(ctx context.Context) error {
 	return nil
 }
 
+// CheckWaiter returns nil if the caller may stay in a lock's queue.
+func (p *callPermit) CheckWaiter(ctx context.Context) error {
+	kept := keptLoginOf(ctx).kept()
+	if kept == nil {
+		return p.Check(ctx)
+	}
+	users, err := p.gate.follower.await(ctx, p.gate.users.KnownAuthEpoch())
+	if err != nil || !users.Enabled {
+		return err
+	}
+	if users.Users[kept.Name] == nil {
+		return apierr.Status(auth.ErrInvalidToken)
+	}
+	return apierr.Status(p.allows(users, identityOf(users, kept.Name)))
+}
+
 // rewind makes Check repeat the checks after an epoch, because the call has gained a part that was authorized then.
 func (p *callPermit) rewind(epoch uint64) { p.passed = min(p.passed, epoch) }
 
-// Changed is readable when an idle call must call Check.
+// Changed is readable when an idle call must be checked.
 func (p *callPermit) Changed() <-chan struct{} { return p.changed }
 
 // Close ends the signals of Changed.

@@ -70,7 +70,7 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 		case <-w.soon:
 			soon()
 		case <-w.permit.Changed():
-			if err := w.permit.Check(ctx); err != nil {
+			if err := w.permit.CheckWaiter(ctx); err != nil {
 				return err
 			}
 		case p := <-w.moved:

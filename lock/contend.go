@@ -240,7 +240,7 @@ func (w *waiter) awaitTurn(ctx context.Context) turn {
 		case t := <-w.turn:
 			return t
 		case <-w.permit.Changed():
-			if err := w.permit.Check(ctx); err != nil {
+			if err := w.permit.CheckWaiter(ctx); err != nil {
 				return turn{err: err}
 			}
 		case <-ctx.Done():

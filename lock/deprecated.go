@@ -104,6 +104,9 @@ type endlessPermit struct{}
 // Check returns nil.
 func (endlessPermit) Check(context.Context) error { return nil }
 
+// CheckWaiter returns nil.
+func (endlessPermit) CheckWaiter(context.Context) error { return nil }
+
 // Changed is never readable.
 func (endlessPermit) Changed() <-chan struct{} { return nil }
 

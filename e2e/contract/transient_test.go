@@ -16,12 +16,14 @@ import (
 )
 
 // transientScenarios check promises 9 to 11: a proxy's error, a timeout and a new password cost no lock.
+// A revoked permission is no transient failure.
 func transientScenarios() []scenario {
 	return []scenario{
 		{"proxy_404", func(e *env) { proxyRestarts(e, http.StatusNotFound) }},
 		{"proxy_403", func(e *env) { proxyRestarts(e, http.StatusForbidden) }},
 		{"busy_timeout", busyTimeout},
 		{"password_rotation", passwordRotation},
+		{"revoked_waiter", revokedWaiter},
 	}
 }
 
@@ -76,6 +78,20 @@ func passwordRotation(e *env) {
 	c.holder.quiet(time.Second)
 	store("new")
 	c.survive(shortTTL)
+}
+
+// revokedWaiter takes the permission from a waiter, which must fail without waiting for its turn.
+func revokedWaiter(e *env) {
+	file, store := e.startWithAuth()
+	store("old")
+	blocker := e.enqueue()
+	waiter := e.spawn("lock", "waiter", longTTL, "credentials="+file)
+	waiter.send("start")
+	e.awaitEntry(2)
+	_, err := e.etcd.UserRevokeRole(e.bound(), "worker", "worker")
+	check(e.T, err)
+	waiter.expect("error")
+	e.awaitQueue(harness.Promptly, blocker)
 }
 
 // enableAuth adds the user "worker", who may use the scenario's lock, and logs the scenario's client in as root.

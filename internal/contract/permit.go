@@ -8,7 +8,10 @@ type Permit interface {
 	// Check returns nil if the caller may receive the data that the call has read so far. It waits if the data shows
 	// that this node has missed a change.
 	Check(ctx context.Context) error
-	// Changed is readable when an idle call must call Check.
+	// CheckWaiter returns nil if the caller may stay in a lock's queue. Unlike Check, it tolerates a new password, so
+	// that a rotation costs no position. It does not allow the call to send anything.
+	CheckWaiter(ctx context.Context) error
+	// Changed is readable when an idle call must be checked.
 	Changed() <-chan struct{}
 	// Close must be called when the call ends.
 	Close()

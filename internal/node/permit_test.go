@@ -193,10 +193,10 @@ func (c *caller) followLock(t *testing.T) map[string]receiver {
 	return streams
 }
 
-// accessChange is a change during a long call, and whether it must end the call.
+// accessChange is a change during long calls, and whether it must end the streams and the waits for a lock.
 type accessChange struct {
-	make func(*permitted)
-	ends bool
+	make            func(*permitted)
+	ends, endsWaits bool
 }
 
 // eachAccessChange runs a test for each kind of credential and change.
@@ -204,10 +204,10 @@ func eachAccessChange(t *testing.T, test func(p *permitted, c *caller, change ac
 	t.Helper()
 	for _, credential := range []string{"simple", "jwt", "certificate"} {
 		for name, change := range map[string]accessChange{
-			"user":     {(*permitted).deleteAnn, true},
-			"role":     {func(p *permitted) { p.revoke("a") }, true},
-			"password": {func(p *permitted) { p.setPassword("other") }, credential != "certificate"},
-			"token":    {(*permitted).outdateTokens, false},
+			"user":     {(*permitted).deleteAnn, true, true},
+			"role":     {func(p *permitted) { p.revoke("a") }, true, true},
+			"password": {func(p *permitted) { p.setPassword("other") }, credential != "certificate", false},
+			"token":    {(*permitted).outdateTokens, false, false},
 		} {
 			t.Run(credential+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -229,7 +229,8 @@ func eachAccessChange(t *testing.T, test func(p *permitted, c *caller, change ac
 		t.Parallel()
 		p := startPermitted(t)
 		p.must(p.users.AuthDisable(t.Context(), new(pb.AuthDisableRequest)))
-		test(p, p.anonymous(), accessChange{func(p *permitted) { p.must(p.users.AuthEnable(t.Context(), new(pb.AuthEnableRequest))) }, true})
+		enable := func(p *permitted) { p.must(p.users.AuthEnable(t.Context(), new(pb.AuthEnableRequest))) }
+		test(p, p.anonymous(), accessChange{enable, true, true})
 	})
 }
 
@@ -282,10 +283,18 @@ func TestIdleCallsEndWithThePermission(t *testing.T) {
 		until(t, "three waiters", func() bool { return queued(4) })
 
 		change.make(p)
-		if !change.ends {
-			p.put("a/5ec4e7", "")
-			check(t, streams["Watch"].await("a/5ec4e7"))
-			if len(waits) > 0 || !queued(5) {
+		if change.ends {
+			for name, next := range streams {
+				if err := next.await(); c.ctx.Err() != nil {
+					t.Errorf("%s ended with %v", name, err)
+				}
+			}
+		} else {
+			p.enqueue(holderLease, "later")
+			check(t, streams["Watch"].await("later"))
+		}
+		if !change.endsWaits {
+			if !queued(4) || len(waits) > 0 {
 				t.Error("a waiter has left the queue")
 			}
 			return
@@ -295,15 +304,28 @@ func TestIdleCallsEndWithThePermission(t *testing.T) {
 				t.Errorf("a wait ended with %v", err)
 			}
 		}
-		for name, next := range streams {
-			if err := next.await(); c.ctx.Err() != nil {
-				t.Errorf("%s ended with %v", name, err)
-			}
-		}
 		if !queued(1) {
 			t.Error("a waiter is still queued")
 		}
 	})
+}
+
+// A waiter keeps its position after a password change, but must not see the queue move.
+func TestAcquireStreamReportsNoPositionAfterAPasswordChange(t *testing.T) {
+	t.Parallel()
+	p := startPermitted(t)
+	p.enqueue(holderLease, "")
+	p.enqueue(holderLease+1, "")
+	c := p.annByToken()
+	stream, err := latchkeyv1.NewLocksClient(c.conn).AcquireStream(c.ctx, &latchkeyv1.AcquireRequest{LockKey: "a", LeaseTimeMs: 600_000, BlockTimeMs: 300_000})
+	check(t, err)
+	p.must(stream.Recv())
+
+	p.setPassword("other")
+	p.must(pb.NewLeaseClient(p.root).LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: holderLease}))
+	if resp, err := stream.Recv(); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+		t.Errorf("after the change: %v, %v", resp, err)
+	}
 }
 
 func TestDownloadsEndWithThePermission(t *testing.T) {
