@@ -198,7 +198,7 @@ func (c Config) validate() error {
 	for name, missing := range map[string]bool{
 		"Store": c.Backend.Store == nil, "Leases": c.Backend.Leases == nil, "Watches": c.Backend.Watches == nil,
 		"Cluster": c.Backend.Cluster == nil, "Maintenance": c.Backend.Maintenance == nil,
-		"Users": c.Backend.Users == nil, "Tokens": c.Tokens == nil,
+		"Users": c.Backend.Users == nil, "Tokens": c.Tokens == nil || c.Backend.Tokens == nil,
 		"Log": c.Log == nil, "Metrics": c.Metrics == nil,
 	} {
 		if missing {

@@ -18,6 +18,9 @@ func adaptBackend(c *Config) {
 	fill(&b.Store, &c.Store, adaptStore)
 	fill(&b.Leases, &c.Leases, adaptLeases)
 	fill(&b.Watches, &c.Watches, func(w Watches) contract.Watches { return adaptedWatches{w} })
+	if b.Tokens == nil && c.Users != nil {
+		b.Tokens = unstoredTokens{}
+	}
 	fill(&b.Users, &c.Users, adaptUsers)
 	fill(&b.Cluster, &c.Cluster, adaptCluster)
 	fill(&b.Maintenance, &c.Maintenance, adaptMaintenance)
@@ -134,6 +137,12 @@ func (u adaptedUsers) KnownAuthEpoch() uint64 {
 	}
 	return users.Epoch
 }
+
+// unstoredTokens stands for the tokens of a released Users, which stores none.
+type unstoredTokens struct{}
+
+// ExpireToken does nothing.
+func (unstoredTokens) ExpireToken(context.Context, string) error { return nil }
 
 func adaptCluster(c Cluster) contract.Cluster {
 	var safety contract.LockSafety = contract.NeverRestored{}

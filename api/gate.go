@@ -34,6 +34,8 @@ type gate struct {
 	users    contract.Users
 	follower *authFollower
 	tokens   auth.Tokens
+	// storedTokens makes the expiry of a token final.
+	storedTokens contract.Tokens
 	// tokensPending is Config.TokensPending.
 	tokensPending func() bool
 	// certificates is set if the common name of a client certificate identifies a user.
@@ -91,6 +93,12 @@ func (g *gate) identifyIn(ctx context.Context, users *auth.State) (_ *auth.State
 		// The login may have been at a node that is ahead of this one.
 		if id.Revision > users.Revision || isOfLaterLogin(token, users) {
 			if users, err = g.users.ConfirmUsers(ctx); err != nil || !users.Enabled {
+				return users, auth.Identity{}, err
+			}
+			id, ok = g.tokens.Identify(token, users.Revision)
+		}
+		if !ok {
+			if err := g.storedTokens.ExpireToken(ctx, token); err != nil {
 				return users, auth.Identity{}, err
 			}
 			id, ok = g.tokens.Identify(token, users.Revision)

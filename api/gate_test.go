@@ -56,7 +56,7 @@ func TestWhoCalls(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
 	token := r.token(t, "u")
-	g := &gate{users: adaptUsers(r.node), tokens: r.tokens, certificates: true, log: r.server.log}
+	g := &gate{users: adaptUsers(r.node), tokens: r.tokens, storedTokens: unstoredTokens{}, certificates: true, log: r.server.log}
 	with := func(pairs ...string) context.Context {
 		return metadata.NewIncomingContext(t.Context(), metadata.Pairs(pairs...))
 	}

@@ -360,7 +360,7 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 
 // gate returns a gate for services that a test builds without a server.
 func (n *node) gate() *gate {
-	return &gate{users: adaptUsers(n), tokens: n.tokens, log: slog.New(slog.DiscardHandler)}
+	return &gate{users: adaptUsers(n), tokens: n.tokens, storedTokens: unstoredTokens{}, log: slog.New(slog.DiscardHandler)}
 }
 
 func (n *node) NewWatchGroup() WatchGroup { return storeGroup{n.store.NewGroup(), n} }

@@ -42,8 +42,8 @@ func (s *Server) services() *services {
 		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
 	}
 	gate := &gate{
-		users: b.Users, follower: newAuthFollower(b.Users), tokens: c.Tokens, tokensPending: c.TokensPending,
-		certificates: c.CertificateUsers, log: s.log,
+		users: b.Users, follower: newAuthFollower(b.Users), tokens: c.Tokens, storedTokens: b.Tokens,
+		tokensPending: c.TokensPending, certificates: c.CertificateUsers, log: s.log,
 	}
 	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate, usage: c.Usage, onLockTxn: c.OnLockTxn}
 	leases := &leaseService{

@@ -13,6 +13,7 @@ type Backend struct {
 	Leases      Leases
 	Watches     Watches
 	Users       Users
+	Tokens      Tokens
 	Cluster     Cluster
 	Maintenance Maintenance
 }

@@ -21,6 +21,11 @@ func (m *Member) TokensPending() bool {
 	return simple && !m.acceptsTokens.Load()
 }
 
+// ExpireToken implements contract.Tokens.
+func (m *Member) ExpireToken(ctx context.Context, token string) error {
+	return m.Roster.system.Tokens().Expire(ctx, m.Cluster, token)
+}
+
 // storedTokens accepts the stored tokens, and those from before cluster version 16, which Simple keeps in memory.
 type storedTokens struct {
 	*auth.Simple

@@ -16,7 +16,7 @@ func (n *Node) backend(strictReconfig bool) contract.Backend {
 	r := n.router.Backend()
 	migrated := strings.HasSuffix(n.dir.Identity().Salt, etcdMarker)
 	return contract.Backend{
-		Store: guardedStore{r, n}, Leases: r, Watches: r, Users: r,
+		Store: guardedStore{r, n}, Leases: r, Watches: r, Users: r, Tokens: n.member,
 		Cluster: clusterService{n.member.Service(strictReconfig), n, migrated}, Maintenance: maintenance{r, n},
 	}
 }

@@ -66,6 +66,39 @@ func TestTokenInUseIsValidAtEveryNode(t *testing.T) {
 	}
 }
 
+// statusWith returns the HTTP status of a read with a token.
+func (m *machine) statusWith(t *testing.T, token string) int {
+	t.Helper()
+	url := "http://" + m.node.Addrs()[0].String() + "/v3/kv/range"
+	read, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(`{"key":"aw=="}`))
+	check(t, err)
+	read.Header.Set("Authorization", token)
+	response, err := http.DefaultClient.Do(read)
+	check(t, err)
+	response.Body.Close()
+	return response.StatusCode
+}
+
+func TestExpiredTokenStaysInvalidAfterARestart(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--auth-token-ttl", "2")
+	live, _ := c.startWithLogins()
+	m := c.machines[0]
+	expired, err := m.node.router.Login(t.Context(), auth.Root, "expired")
+	check(t, err)
+	issued := time.Now()
+	until(t, "the TTL has passed", func() bool { return !m.acceptsToken(live) || time.Since(issued) > 2*time.Second })
+	if status := m.statusWith(t, expired); status != http.StatusUnauthorized {
+		t.Fatalf("status %d with the expired token", status)
+	}
+
+	c.stop(m)
+	c.start(m)
+	if m.acceptsToken(expired) || !m.acceptsToken(live) {
+		t.Errorf("the node accepts the expired token: %v, the live one: %v", m.acceptsToken(expired), m.acceptsToken(live))
+	}
+}
+
 func TestTokenRevokedWhileANodeIsDown(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)

@@ -27,6 +27,8 @@ type pair struct {
 	t     *testing.T
 	nodes [2]Table
 	down  atomic.Bool
+	// reports counts the reports.
+	reports atomic.Int64
 }
 
 func newPair(t *testing.T, tokens uint64) *pair {
@@ -53,6 +55,7 @@ func (p *pair) ConfirmUsers(context.Context) error {
 }
 
 func (p *pair) ReportTokens(_ context.Context, r Report) error {
+	p.reports.Add(1)
 	if n := len(r.Used) + len(r.Expired); n > maxReport {
 		p.t.Errorf("a report has %d numbers", n)
 	}
@@ -81,13 +84,86 @@ func TestUseAtOneNodeCountsAtAll(t *testing.T) {
 		if !valid(&p.nodes[0], 1) {
 			t.Error("the other node rejects the token")
 		}
-		time.Sleep(ttl + ttl/roundsPerTTL)
+		time.Sleep(ttl + ttl/reportsPerTTL + maxRound)
 		if valid(&p.nodes[0], 1) || valid(&p.nodes[1], 1) {
-			t.Error("an unused token outlasts its TTL by more than a round")
+			t.Error("an unused token outlasts its TTL by more than a report interval")
 		}
 		time.Sleep(ttl / 2)
 		if !p.nodes[0].empty() {
 			t.Error("expired tokens are still stored")
+		}
+	})
+}
+
+// Nobody presents the token before the restart.
+func TestExpiredTokenIsDeletedPromptly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 1)
+		time.Sleep(ttl + 2*time.Second)
+		p.nodes[0].Open(ttl)
+		if valid(&p.nodes[0], 1) {
+			t.Error("a restart has revived an expired token")
+		}
+	})
+}
+
+func TestUseJustBeforeTheExpiryKeepsAToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 1)
+		time.Sleep(ttl - time.Second - time.Millisecond)
+		if !valid(&p.nodes[1], 1) {
+			t.Fatal("the token has expired early")
+		}
+		time.Sleep(ttl / 2)
+		if !valid(&p.nodes[0], 1) {
+			t.Error("the other node has deleted the token")
+		}
+	})
+}
+
+func TestBusyTokenIsReportedOncePerInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 1)
+		for range ttl / maxRound {
+			valid(&p.nodes[0], 1)
+			time.Sleep(maxRound)
+		}
+		if n := p.reports.Load(); n > reportsPerTTL+1 {
+			t.Errorf("%d reports within a TTL", n)
+		}
+	})
+}
+
+// lateReport delivers another node's report with the read barrier.
+type lateReport struct{ *pair }
+
+func (l lateReport) ConfirmUsers(ctx context.Context) error {
+	return l.ReportTokens(ctx, Report{Used: []uint64{1}})
+}
+
+func TestExpireDeletesOnlyAnIdleToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 2)
+		node := &p.nodes[0]
+		p.down.Store(true)
+		if err := node.Expire(t.Context(), p, "secret.1"); err != nil {
+			t.Errorf("a live token needs a quorum: %v", err)
+		}
+		time.Sleep(ttl)
+		if err := node.Expire(t.Context(), p, "guess.1"); err != nil {
+			t.Errorf("a wrong secret needs a quorum: %v", err)
+		}
+		if node.Expire(t.Context(), p, "secret.1") == nil {
+			t.Error("a token may be rejected although it is still stored")
+		}
+
+		p.down.Store(false)
+		if err := errors.Join(node.Expire(t.Context(), lateReport{p}, "secret.1"), node.Expire(t.Context(), p, "secret.2")); err != nil {
+			t.Fatal(err)
+		}
+		node.Open(ttl)
+		if !valid(node, 1) || valid(node, 2) {
+			t.Errorf("the reported token is valid: %v, the idle one: %v", valid(node, 1), valid(node, 2))
 		}
 	})
 }

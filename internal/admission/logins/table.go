@@ -45,6 +45,8 @@ type entry struct {
 	active time.Time
 	// unreported is set from a use at this node until its report.
 	unreported bool
+	// reported is the time of this node's last report, or zero.
+	reported time.Time
 }
 
 // Table is a node's copy of the stored tokens. The state machine calls Load first, and then Add, Touch and the Delete
@@ -165,20 +167,44 @@ func (t *Table) Open(ttl time.Duration) {
 	}
 }
 
-// Use returns the user of a valid token, and restarts the token's TTL.
+// Use returns the user of a valid token, and restarts the token's TTL. Call Expire before rejecting a token.
 func (t *Table) Use(token string) (user string, ok bool) {
+	number, digest := parse(token)
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.findLocked(number, digest)
+	if e == nil || now.Sub(e.active) > t.ttl {
+		return "", false
+	}
+	e.active = now
+	e.unreported = true
+	return e.User, true
+}
+
+// isIdle reports whether a token is stored, but this node has seen no activity within the TTL.
+func (t *Table) isIdle(number uint64, digest []byte) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.findLocked(number, digest)
+	return e != nil && time.Since(e.active) > t.ttl
+}
+
+// findLocked returns the entry of a token, or nil. It finds none before Open.
+func (t *Table) findLocked(number uint64, digest []byte) *entry {
+	e := t.entries[number]
+	if e == nil || t.ttl == 0 || subtle.ConstantTimeCompare(digest, e.Digest) != 1 {
+		return nil
+	}
+	return e
+}
+
+// parse returns a token's number and the digest of its secret. For a malformed token it returns 0, which no login has.
+func parse(token string) (number uint64, digest []byte) {
 	secret, suffix, _ := strings.Cut(token, ".")
 	number, err := strconv.ParseUint(suffix, 10, 64)
 	if err != nil || suffix[0] == '0' {
-		return "", false
+		return 0, nil
 	}
-	digest, now := Digest(secret), time.Now()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	e := t.entries[number]
-	if e == nil || t.ttl == 0 || now.Sub(e.active) > t.ttl || subtle.ConstantTimeCompare(digest, e.Digest) != 1 {
-		return "", false
-	}
-	e.active, e.unreported = now, true
-	return e.User, true
+	return number, Digest(secret)
 }

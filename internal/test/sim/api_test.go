@@ -33,7 +33,7 @@ func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) 
 	c, b := p.node.c, p.router.Backend()
 	server, err := api.NewServer(api.Config{
 		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange,
-		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
+		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b, Tokens: p.member}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
 		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Stranded: p.router.Stranded, Tokens: userNames{}, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})
