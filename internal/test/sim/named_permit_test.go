@@ -69,11 +69,12 @@ func (c *cluster) openWatch(ctx context.Context, conn *grpc.ClientConn, r *pb.Wa
 // nextAfter makes a change and writes b/k while the node lags. It returns the watch's next response.
 func (w *laggingWatch) nextAfter(change *pb.InternalRaftRequest) (*pb.WatchResponse, error) {
 	tb := w.c.tb
-	catchUp := w.c.lag(1, w.stale.node.id)
+	learn := w.c.forget(w.stale.node.id)
+	learn()
 	w.fresh.change(tb, change)
 	must(tb, w.fresh.putting(w.fresh.as(tb, "root"), "b/k", "later"))
 	time.Sleep(w.stale.node.c.options.timeout() + time.Second) // the node's first attempt to catch up fails
-	catchUp()
+	w.c.net.setDecide(nil)
 	return w.stream.Recv()
 }
 
