@@ -173,11 +173,28 @@ func (d *authDiffer) begin() {
 	for _, key := range d.gen.layout.pool {
 		ask(d, "Put", &pb.PutRequest{Key: key, Value: []byte("v")}, nil, putOf)
 	}
-	ask(d, "AuthEnable", &pb.AuthEnableRequest{}, nil, pb.AuthClient.AuthEnable)
+	d.enableWithObserver()
 	for _, name := range []string{"root", "u1", "u2", "u3"} {
 		d.authenticate(name, "p1")
 	}
 	d.refusals()
+}
+
+// enableWithObserver enables auth, which would end the anonymous watch of all keys. It moves that watch to a user
+// whom no operation changes, so the watch must outlast all later auth changes.
+func (d *authDiffer) enableWithObserver() {
+	const name = "observer"
+	all := &authpb.Permission{PermType: authpb.Permission_READ, Key: []byte{0}, RangeEnd: []byte{0}}
+	d.userAdd(&pb.AuthUserAddRequest{Name: name, Password: "p1"})
+	ask(d, "RoleAdd", &pb.AuthRoleAddRequest{Name: name}, nil, pb.AuthClient.RoleAdd)
+	ask(d, "RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: all}, nil, pb.AuthClient.RoleGrantPermission)
+	ask(d, "UserGrantRole", &pb.AuthUserGrantRoleRequest{User: name, Role: name}, nil, pb.AuthClient.UserGrantRole)
+	d.closePair(d.streams[0])
+	ask(d, "AuthEnable", &pb.AuthEnableRequest{}, nil, pb.AuthClient.AuthEnable)
+	d.authenticate(name, "p1")
+	d.streams[0] = d.newPairWith(0, d.logins[0].tokens)
+	d.logins = nil
+	d.watchEverything()
 }
 
 // refusals meets every error that a run must meet.

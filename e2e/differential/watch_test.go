@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -309,11 +310,18 @@ func (d *differ) watchEverything() {
 	d.create(d.streams[0], &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, WatchId: everythingID})
 }
 
-func (d *differ) newPair(index int) *streamPair {
+func (d *differ) newPair(index int) *streamPair { return d.newPairWith(index, nil) }
+
+// newPairWith opens a stream with each server's auth token, if tokens has one.
+func (d *differ) newPairWith(index int, tokens map[*server]string) *streamPair {
 	p := &streamPair{index: index, watches: make(map[int64]*watchModel), asked: make(map[int64]bool)}
 	for i, s := range d.servers {
+		ctx := d.t.Context()
+		if token, ok := tokens[s]; ok {
+			ctx = metadata.AppendToOutgoingContext(ctx, "token", token)
+		}
 		var err error
-		if p.sides[i], err = openStream(d.t.Context(), s, d.changed); err != nil {
+		if p.sides[i], err = openStream(ctx, s, d.changed); err != nil {
 			d.fatal("open watch stream of %s: %v", s.name, err)
 		}
 	}
