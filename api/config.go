@@ -78,8 +78,6 @@ type Config struct {
 	// KeepsMinimums reports whether all nodes support a lock's minimum hold.
 	// If it is nil, the server reads the State method of Cluster. Without either, they do.
 	KeepsMinimums func() bool
-	// OnLockTxn is called after a put by a transaction that its client has marked as part of a lock. It may be nil.
-	OnLockTxn func()
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
 	// Delivery paces event streams. If it is nil, the server adds its own to Budgets.

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -13,7 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/locktxn"
 )
 
 // kvService is etcd's KV service over a Store.
@@ -26,8 +24,6 @@ type kvService struct {
 	admit   *admission
 	gate    *gate
 	usage   *usage.Recorder
-	// onLockTxn is Config.OnLockTxn.
-	onLockTxn func()
 }
 
 var _ pb.KVServer = (*kvService)(nil)
@@ -96,18 +92,7 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 
 // Txn runs a transaction.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	resp, err := contract.WriteOne[*pb.TxnResponse](ctx, s, r, contract.WithinQuota)
-	if err == nil && s.onLockTxn != nil && appliedPut(resp) && locktxn.Marked(ctx) {
-		s.onLockTxn()
-	}
-	return resp, err
-}
-
-// appliedPut reports whether a transaction, which may be nil, has put a key.
-func appliedPut(resp *pb.TxnResponse) bool {
-	return slices.ContainsFunc(resp.GetResponses(), func(op *pb.ResponseOp) bool {
-		return op.GetResponsePut() != nil || appliedPut(op.GetResponseTxn())
-	})
+	return contract.WriteOne[*pb.TxnResponse](ctx, s, r, contract.WithinQuota)
 }
 
 // Compact discards the history before a revision.

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
-	"github.com/latchkey-db/latchkey/internal/format/locktxn"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -48,33 +46,6 @@ func TestKVHeaders(t *testing.T) {
 }
 
 // TestKVRefusals checks that what validation refuses never reaches the store.
-// A caller without the permission to write must not be able to start the compaction.
-func TestOnLockTxnNeedsAMarkedPut(t *testing.T) {
-	var called atomic.Bool
-	r := start(t, func(c *Config) { c.OnLockTxn = func() { called.Store(true) } })
-	put := &pb.TxnRequest{Success: ops(opPut("a"))}
-	for name, c := range map[string]struct {
-		txn          *pb.TxnRequest
-		marked, want bool
-	}{
-		"put":          {put, true, true},
-		"nested put":   {&pb.TxnRequest{Success: ops(&pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: put}})}, true, true},
-		"no mark":      {put, false, false},
-		"read":         {&pb.TxnRequest{Success: ops(opGet("a"))}, true, false},
-		"other branch": {&pb.TxnRequest{Failure: ops(opPut("a"))}, true, false},
-	} {
-		ctx := t.Context()
-		if c.marked {
-			ctx = locktxn.Mark(ctx)
-		}
-		_, err := r.kv.Txn(ctx, c.txn)
-		check(t, err)
-		if got := called.Swap(false); got != c.want {
-			t.Errorf("%s: called is %t, want %t", name, got, c.want)
-		}
-	}
-}
-
 func TestKVRefusals(t *testing.T) {
 	r := start(t, nil)
 	ctx := t.Context()

@@ -45,7 +45,7 @@ func (s *Server) services() *services {
 		users: b.Users, follower: newAuthFollower(b.Users), tokens: c.Tokens, storedTokens: b.Tokens,
 		tokensPending: c.TokensPending, certificates: c.CertificateUsers, log: s.log,
 	}
-	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate, usage: c.Usage, onLockTxn: c.OnLockTxn}
+	kv := &kvService{store: b.Store, headers: h, rules: ru, admit: admit, gate: gate, usage: c.Usage}
 	leases := &leaseService{
 		leases: b.Leases, headers: h, rules: ru, admit: admit, streams: s.streams, gate: gate,
 		shardOfLease: c.ShardOfLease, election: c.ElectionTimeout, keepalives: c.Budgets.Keepalives,

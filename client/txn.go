@@ -9,7 +9,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
-	"github.com/latchkey-db/latchkey/internal/format/locktxn"
 )
 
 // IdempotentTxn commits an etcd transaction with the client's failover, for a lock or an election that keeps its own keys.
@@ -19,10 +18,8 @@ import (
 // build adds the comparisons and operations to each attempt, and may be called concurrently. Any attempt may be applied,
 // even after the call has returned. So guard each write with a comparison of revisions, and expect that comparison to
 // fail because an earlier attempt has succeeded.
-//
-// A put starts the server's default compaction, as an acquire does.
 func (c *Client) IdempotentTxn(ctx context.Context, build func(clientv3.Txn) clientv3.Txn) (*clientv3.TxnResponse, error) {
-	ctx, cancel := bounded(locktxn.Mark(ctx), c.conns.alive)
+	ctx, cancel := bounded(ctx, c.conns.alive)
 	defer cancel()
 	r := &request{c: c}
 	var pace func() time.Duration

@@ -27,7 +27,7 @@ import (
 // 17318).
 func TestQuotaReached(t *testing.T) {
 	t.Parallel()
-	s := serve(t, "--quota-backend-bytes=16777216")
+	s := serve(t, "--quota-backend-bytes=16777216", "--compact-near-quota=false")
 	lease := s.Grant(0, 600)
 	value := strings.Repeat("v", 1<<20)
 	var full error

@@ -99,7 +99,7 @@ func (c *cluster) askEarly(node int, key string) {
 func TestQuotaStopsAllNodes(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
-		c := newCluster(t, shards, nil, "--quota-backend-bytes=16777216")
+		c := newCluster(t, shards, nil, "--quota-backend-bytes=16777216", "--compact-near-quota=false")
 		full := inShards(shards, "full")
 		g, err := c.clients[0].Grant(c.bound(), 600)
 		c.must(err)

@@ -49,7 +49,7 @@ func TestHelmCompaction(t *testing.T) {
 		r.objects = template(t, values)
 		p := r.pod(0)
 		c := settings(t, r.container(t.Context(), p, p.Spec.Containers[0]))
-		if got := (policy{c.CompactNearQuota, c.CompactionPeriod}); got != want || !c.CompactionConfigured {
+		if got := (policy{c.CompactNearQuota, c.CompactionPeriod}); got != want {
 			t.Errorf("%s: %+v, want %+v", values, got, want)
 		}
 	}

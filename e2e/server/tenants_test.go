@@ -147,7 +147,7 @@ func TestPermissionsAreCheckedBeforeTenantQuotas(t *testing.T) {
 
 func TestOverwritesOfATenantRaiseNoAlarm(t *testing.T) {
 	t.Parallel()
-	a := shardAdmin{harness.Serve(t, "--quota-backend-bytes=1000000"), t}
+	a := shardAdmin{harness.Serve(t, "--quota-backend-bytes=1000000", "--compact-near-quota=false"), t}
 	a.want(200, "", setQuotaPath, `{"prefix":"a/","max_bytes":100000}`)
 	_, err := a.KV.Put(a.Bound(), &pb.PutRequest{Key: []byte("a/1"), Value: make([]byte, 1000000)})
 	if !strings.Contains(fmt.Sprint(err), "limited to 100000 bytes;") {
@@ -167,7 +167,7 @@ func TestOverwritesOfATenantRaiseNoAlarm(t *testing.T) {
 func TestTheStoreQuotaCountsIgnoredValues(t *testing.T) {
 	t.Parallel()
 	const quota = 1000000
-	s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota))
+	s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota), "--compact-near-quota=false")
 	var touches []clientv3.Op
 	for i := range 6 {
 		s.Put(fmt.Sprint(i), strings.Repeat("v", quota/10))

@@ -194,7 +194,7 @@ func TestUndoWithinLimits(t *testing.T) {
 
 func TestUndoLeavesRoomInTheStore(t *testing.T) {
 	t.Parallel()
-	n := startLiveNode(t, "--quota-backend-bytes=2000000")
+	n := startLiveNode(t, "--quota-backend-bytes=2000000", "--compact-near-quota=false")
 	for i := range 6 {
 		n.put(fmt.Sprint("p/", i), strings.Repeat("x", 200_000))
 	}

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 // backend returns the layers below the API.
@@ -65,12 +64,7 @@ func (s guardedStore) Write(ctx context.Context, b contract.Batch) {
 	}
 	if b = b.Pending(); len(b.Writes) > 0 {
 		s.store.Write(ctx, b)
-	}
-	for _, w := range b.Writes {
-		if _, ok := w.Result.(*lockcmd.Result); ok {
-			s.node.quota.LockCommand()
-			return
-		}
+		s.node.quota.NoteWrite()
 	}
 }
 

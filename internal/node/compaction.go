@@ -21,9 +21,8 @@ func (n *Node) startRetention(c *config.Config) {
 // watchQuota starts the compaction near the quota.
 func (n *Node) watchQuota(c *config.Config) {
 	n.quota = compactor.StartQuota(compactor.QuotaConfig{
-		Store: n.router, Bytes: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), Always: c.CompactNearQuota, Configured: c.CompactionConfigured,
-		AllowsDefault: func() bool { return n.cluster.State().Cluster.Created != 0 },
-		Period:        c.CompactionPeriod, Revisions: c.CompactionRevisions, Log: n.log,
+		Store: n.router, Bytes: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), Compacts: c.CompactNearQuota,
+		Period: c.CompactionPeriod, Revisions: c.CompactionRevisions, Log: n.log,
 	})
 	n.metrics.Gauge("retention_projected_bytes",
 		"Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",

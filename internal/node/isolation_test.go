@@ -114,7 +114,6 @@ func TestDefaultCompactionPassesADeadShard(t *testing.T) {
 	value := make([]byte, 10000)
 	// The first node has a replica of the dead shard, and the second has none.
 	for _, m := range []*machine{first[2], second[0]} {
-		m.node.quota.LockCommand()
 		for range 2 {
 			before := m.node.cluster.State().Order.Compacted
 			until(t, "a compaction", func() bool {

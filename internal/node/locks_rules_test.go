@@ -282,9 +282,9 @@ func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	expect(impatient, "open", nil, nil)
-	n.quota = compactor.StartQuota(compactor.QuotaConfig{Store: stuckStore{}, Bytes: 2, Always: true, Log: slog.New(slog.DiscardHandler)})
+	n.quota = compactor.StartQuota(compactor.QuotaConfig{Store: stuckStore{}, Bytes: 2, Compacts: true, Log: slog.New(slog.DiscardHandler)})
 	defer n.quota.Close()
-	n.quota.LockCommand()
+	n.quota.NoteWrite()
 	until(t, "the throttle is armed", func() bool { return n.quota.Status().Throttling })
 	expect(impatient, "throttle", context.Canceled, contract.ForThrottle)
 	n.quota = running.quota

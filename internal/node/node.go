@@ -282,7 +282,6 @@ func (n *Node) openServer(o *Options) error {
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.Locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
-		OnLockTxn: n.quota.LockCommand,
 	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.Locks.Receive)

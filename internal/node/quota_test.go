@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-db/latchkey/api"
 )
 
-// etcd's lock recipes are plain writes, which do not start the default compaction.
+// etcd's lock recipes are plain writes.
 func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
 	t.Parallel()
-	for _, retention := range [][]string{nil, {"--auto-compaction-retention=1h"}} {
-		c := newCluster(t, 1, append(retention, "--quota-backend-bytes=200000", "--compact-near-quota")...)
+	for _, policy := range [][]string{nil, {"--auto-compaction-retention=1h", "--compact-near-quota"}} {
+		c := newCluster(t, 1, append(policy, "--quota-backend-bytes=200000")...)
 		c.start(c.machines...)
 		n := c.machines[0].node
 		for range 45 {
@@ -23,7 +23,7 @@ func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
 		}
 		until(t, "history is compacted", func() bool { return !n.quota.Status().NearlyFull })
 		if peak := n.quota.Status().ProjectedBytes; peak != 0 {
-			t.Errorf("%q: the projected size is %.0f, want 0", retention, peak)
+			t.Errorf("%q: the projected size is %.0f, want 0", policy, peak)
 		}
 	}
 }

@@ -84,7 +84,6 @@ func (l Layout) serverFlags(i int, dir string) []string {
 		"--listen-peer-urls=" + l.peerURL(i), "--initial-advertise-peer-urls=" + l.peerURL(i),
 		"--initial-cluster=" + strings.Join(members, ","), "--initial-splits=" + strings.Join(l.splits(), ","),
 		"--log-shards=1",       // the nodes share one disk
-		"--compact-near-quota", // otherwise the history of etcd's locks grows until writes fail
 	}
 }
 

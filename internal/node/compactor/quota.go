@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,7 +16,7 @@ import (
 )
 
 const (
-	// quotaInterval is the time between two checks of the quota. Lock commands trigger checks in between.
+	// quotaInterval is the time between two checks of the quota. Writes trigger checks in between.
 	quotaInterval = time.Second
 	// quotaWarningInterval is the shortest time between two warnings.
 	quotaWarningInterval = 10 * time.Minute
@@ -43,20 +42,15 @@ type QuotaConfig struct {
 	Store Store
 	// Bytes is the quota; negative means none.
 	Bytes int64
-	// Always is --compact-near-quota.
-	Always bool
-	// Configured says that the operator has set a compaction flag, which turns off the default compaction.
-	Configured bool
-	// AllowsDefault reports whether the cluster allows the default compaction. Old clusters do not.
-	AllowsDefault func() bool
+	// Compacts is --compact-near-quota.
+	Compacts bool
 	// Period and Revisions are as in RetentionConfig, or 0 without a retention.
 	Period    time.Duration
 	Revisions int64
 	Log       *slog.Logger
 }
 
-// Quota warns when the store reaches 75% of its quota. Users of the lock API do not expect to manage
-// history, so by default it also compacts once that API has been used at this node. With --compact-near-quota, it always does.
+// Quota compacts the oldest history when the store reaches 75% of its quota. It warns if it may not, or if that frees too little.
 type Quota struct {
 	c        QuotaConfig
 	throttle *throttle
@@ -64,9 +58,8 @@ type Quota struct {
 
 	life *lifetime.Lifetime
 
-	// locksUsed is set by the first lock command. wake, of capacity 1, requests a check.
-	locksUsed atomic.Bool
-	wake      chan struct{}
+	// wake, of capacity 1, requests a check.
+	wake chan struct{}
 
 	// warned is the time of the last warning. It belongs to run.
 	warned time.Time
@@ -75,9 +68,9 @@ type Quota struct {
 // StartQuota starts watching the quota. The caller must call Close.
 func StartQuota(c QuotaConfig) *Quota {
 	w := &Quota{c: c, throttle: &throttle{quota: c.Bytes, size: c.Store.DBSize}, wake: make(chan struct{}, 1)}
-	if !c.Always {
+	if !c.Compacts {
 		w.forecast.period, w.forecast.revisions = c.Period, c.Revisions
-		if c.Configured && c.Bytes > 0 {
+		if c.Bytes > 0 {
 			c.Log.Warn("the compaction flags turn off compaction near the quota, so history can fill the store and stop all grants; "+
 				"add --compact-near-quota, or size the quota for the retention", slog.Int64("quota_bytes", c.Bytes))
 		}
@@ -95,7 +88,7 @@ type QuotaStatus struct {
 	NearlyFull bool
 	// Throttling says that a compaction is running, and that acquires are delayed if they outrun it.
 	Throttling bool
-	// ProjectedBytes is the size at which the retention lets the store peak. It is 0 without a retention or with Always.
+	// ProjectedBytes is the size at which the retention lets the store peak. It is 0 without a retention or with Compacts.
 	ProjectedBytes float64
 }
 
@@ -109,17 +102,11 @@ func (w *Quota) Admit(ctx context.Context, mode contract.Mode, request proto.Mes
 	return w.throttle.admit(ctx, mode, request)
 }
 
-// mayCompact reports whether compaction near the quota is on.
-func (w *Quota) mayCompact() bool {
-	return w.c.Always || !w.c.Configured && w.locksUsed.Load() && w.c.AllowsDefault()
-}
-
 func (w *Quota) nearlyFull() bool { return w.c.Bytes > 0 && w.c.Store.DBSize() >= w.c.Bytes/4*3 }
 
-// LockCommand records a use of the lock API, or a transaction that counts as one (see package locktxn).
-func (w *Quota) LockCommand() {
-	w.locksUsed.Store(true)
-	if w.nearlyFull() {
+// NoteWrite starts a compaction at once if a write has made one due.
+func (w *Quota) NoteWrite() {
+	if w.c.Compacts && w.nearlyFull() {
 		select {
 		case w.wake <- struct{}{}:
 		default:
@@ -151,13 +138,8 @@ func (w *Quota) run(ctx context.Context) {
 // share, up to half.
 func (w *Quota) check(ctx context.Context) error {
 	for parts := int64(compactionParts); w.nearlyFull(); parts = max(parts/2, 2) {
-		retained, current := w.c.Store.Sizes()
-		if time.Since(w.warned) >= quotaWarningInterval {
-			w.warned = time.Now()
-			w.c.Log.Warn("the store has reached 75% of its quota; writes fail at 100% unless history is compacted or --quota-backend-bytes is raised",
-				slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.c.Bytes))
-		}
-		if !w.mayCompact() || w.c.Store.Reclaimable() < w.c.Bytes/minHistoryShare {
+		if !w.c.Compacts || w.c.Store.Reclaimable() < w.c.Bytes/minHistoryShare {
+			w.warn()
 			break
 		}
 		w.throttle.arm()
@@ -186,4 +168,15 @@ func (w *Quota) check(ctx context.Context) error {
 	}
 	w.throttle.disarm()
 	return nil
+}
+
+// warn tells the operator, within a rate limit, that the store is nearly full and will stay so.
+func (w *Quota) warn() {
+	if time.Since(w.warned) < quotaWarningInterval {
+		return
+	}
+	w.warned = time.Now()
+	retained, current := w.c.Store.Sizes()
+	w.c.Log.Warn("the store has reached 75% of its quota; writes fail at 100% unless you delete keys, compact the history or raise --quota-backend-bytes",
+		slog.Int64("size_bytes", retained), slog.Int64("history_bytes", retained-current), slog.Int64("quota_bytes", w.c.Bytes))
 }

@@ -17,7 +17,7 @@ import (
 // maxAcquireDelay is the delay of an acquire at the quota.
 const maxAcquireDelay = 500 * time.Millisecond
 
-// throttle slows acquires that outrun the default compaction. Removing a version can cost more than writing it, so a
+// throttle slows acquires that outrun the compaction near the quota. Removing a version can cost more than writing it, so a
 // saturated node would otherwise reach its quota.
 type throttle struct {
 	// quota and size, which is that of the store, are in bytes.

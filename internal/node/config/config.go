@@ -114,10 +114,8 @@ type Config struct {
 	CompactionMode      CompactionMode
 	CompactionPeriod    time.Duration
 	CompactionRevisions int64
-	// CompactNearQuota compacts at 75% of the quota, whatever the retention and the API in use.
+	// CompactNearQuota compacts at 75% of the quota, whatever the retention. It is the default unless a retention is given.
 	CompactNearQuota bool
-	// CompactionConfigured is set if a compaction flag was given, even with its default value.
-	CompactionConfigured bool
 
 	// Backup configures scheduled backups.
 	Backup Backup
@@ -171,6 +169,8 @@ type Config struct {
 
 	// Settings that finish turns into the fields above.
 	compactionRetention, initialCluster, initialSplits, featureGates, backupURL string
+	// retentionGiven and nearQuotaGiven are set if the compaction flag was given, with any value.
+	retentionGiven, nearQuotaGiven bool
 	// Settings that steer Parse.
 	configFile            string
 	showVersion, showHelp bool

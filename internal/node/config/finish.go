@@ -208,8 +208,11 @@ func (c *Config) checkTimes() error {
 }
 
 // finishCompaction reads --auto-compaction-retention by the mode: revisions, or
-// a duration that is hours where it has no unit.
+// a duration that is hours where it has no unit. A node without a retention compacts near the quota by default.
 func (c *Config) finishCompaction() error {
+	if !c.nearQuotaGiven {
+		c.CompactNearQuota = !c.retentionGiven
+	}
 	s := c.compactionRetention
 	fault := func(text string) error {
 		return fmt.Errorf("invalid value %q for --auto-compaction-retention: must be %s", s, text)

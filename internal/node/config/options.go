@@ -208,9 +208,9 @@ func (c *Config) clusterOptions() []option {
 
 func (c *Config) compactionOptions() []option {
 	return []option{
-		{name: "auto-compaction-mode", value: noted{choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), &c.CompactionConfigured}, help: "Unit of --auto-compaction-retention: periodic (time, if omitted) or revision (number of revisions)"},
-		{name: "auto-compaction-retention", value: noted{text(&c.compactionRetention), &c.CompactionConfigured}, help: "History to keep: hours, a duration such as 30m, or a number of revisions; 0 sets no limit"},
-		{name: "compact-near-quota", value: noted{toggle(&c.CompactNearQuota), &c.CompactionConfigured}, help: "Compact the oldest history at 75% of the quota, even within --auto-compaction-retention and if the lock API is not used. Without any compaction flag, a new cluster does this once it uses the lock API"},
+		{name: "auto-compaction-mode", value: choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), help: "Unit of --auto-compaction-retention: periodic (time) or revision (number of revisions)"},
+		{name: "auto-compaction-retention", value: noted{text(&c.compactionRetention), &c.retentionGiven}, help: "History to keep: hours, a duration such as 30m, or a number of revisions; 0 sets no limit"},
+		{name: "compact-near-quota", value: noted{toggle(&c.CompactNearQuota), &c.nearQuotaGiven}, help: "Compact the oldest history at 75% of the quota, even within --auto-compaction-retention. It is on by default, unless that flag is given"},
 		{name: "compaction-batch-limit", value: unreadNumber(0, math.MaxInt), idle: idleBackend},
 		{name: "compaction-sleep-interval", value: unreadDuration(0), idle: idleBackend},
 	}

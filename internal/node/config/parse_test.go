@@ -56,6 +56,7 @@ func TestDefaults(t *testing.T) {
 		PingInterval:           2 * time.Hour,
 		PingTimeout:            20 * time.Second,
 		CompactionMode:         PeriodicCompaction,
+		CompactNearQuota:       true,
 		StrictReconfigCheck:    true,
 		WritesOverShards:       true,
 		CompactHashCheckTime:   time.Minute,
@@ -141,6 +142,21 @@ func TestValues(t *testing.T) {
 	}
 	if len(c.Warnings) != 0 {
 		t.Errorf("warnings %q", c.Warnings)
+	}
+}
+
+func TestCompactionNearTheQuotaIsTheDefaultPolicy(t *testing.T) {
+	for args, want := range map[string]bool{
+		"":                                true,
+		"--auto-compaction-mode=revision": true,
+		"--compact-near-quota=false":      false,
+		"--auto-compaction-retention=0":   false,
+		"--auto-compaction-retention=1h":  false,
+		"--auto-compaction-retention=1h --compact-near-quota": true,
+	} {
+		if got := parse(t, nil, strings.Fields(args)...).CompactNearQuota; got != want {
+			t.Errorf("%q: %t, want %t", args, got, want)
+		}
 	}
 }
 

@@ -37,7 +37,7 @@ var layers = [][]group{
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/preference internal/placement/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
 	{{"format", "internal/format lock/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
-	{{"protocol", "api/latchkey lock/queue internal/format/leaderhint internal/format/locktxn"}, {"fence", "fence"}},
+	{{"protocol", "api/latchkey lock/queue internal/format/leaderhint"}, {"fence", "fence"}},
 	{{"base", "internal/base"}},
 }
 
@@ -239,7 +239,7 @@ func TestImportTable(t *testing.T) {
 	independent := []string{"mvcc", "lease", "internal/raft"}
 	forbid(independent, independent)
 	// The set is closed under imports, so client and fence cannot reach the server indirectly either.
-	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "lock/queue", "internal/format/leaderhint", "internal/format/locktxn", "internal/base"}
+	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "lock/queue", "internal/format/leaderhint", "internal/base"}
 	forbid(libraries, except(libraries...))
 	helpers := []string{"bench", "e2e", "internal/test", "latchkeytest"}
 	forbid(except(helpers...), helpers)
