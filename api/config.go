@@ -78,6 +78,9 @@ type Config struct {
 	// KeepsMinimums reports whether all nodes support a lock's minimum hold.
 	// If it is nil, the server reads the State method of Cluster. Without either, they do.
 	KeepsMinimums func() bool
+	// AwaitRoom waits while automatic compaction frees space, and reports whether bytes more then fit into the quota.
+	// It fails only if ctx ends. If it is nil, nothing frees space.
+	AwaitRoom func(ctx context.Context, bytes int64) (bool, error)
 	// Budgets are the node's budgets. If it is nil, the server has its own, with default limits.
 	Budgets *budget.Set
 	// Delivery paces event streams. If it is nil, the server adds its own to Budgets.
@@ -119,7 +122,7 @@ type Config struct {
 	// ElectionTimeout is Raft's election timeout. It determines the minimum lease TTL, and how long streams that require a
 	// leader stay open without one.
 	ElectionTimeout time.Duration
-	// RequestTimeout bounds the read that /health makes.
+	// RequestTimeout bounds the read that /health makes, and AwaitRoom.
 	RequestTimeout time.Duration
 	// ProgressInterval is the time between the progress notifications of an idle watch. It is raised to at least 100 ms.
 	ProgressInterval time.Duration

@@ -34,6 +34,9 @@ type admission struct {
 	size func() int64
 	// quota is in bytes; negative means none.
 	quota int64
+	// awaitRoom is Config.AwaitRoom, and timeout bounds it.
+	awaitRoom func(ctx context.Context, bytes int64) (bool, error)
+	timeout   time.Duration
 	// copying is the total size of the stored values that in-flight puts with ignore_value will copy. It is
 	// tracked because their requests are small, so the write queues' size limits do not bound it.
 	copying atomic.Int64
@@ -46,7 +49,8 @@ type admission struct {
 
 func (a *admission) fits(cost int) bool { return a.quota < 0 || a.size()+int64(cost) < a.quota }
 
-// reserve raises NOSPACE and rejects a request if cost more bytes would exceed the quota. A cost of 0 always passes.
+// reserve raises NOSPACE and rejects a request if cost more bytes would exceed the quota, and automatic compaction
+// cannot make room for them. A cost of 0 always passes.
 func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) error {
 	if cost == 0 || a.fits(cost) {
 		return nil
@@ -63,6 +67,9 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	if a.fits(cost) {
 		return nil
 	}
+	if fits, err := a.awaitCompaction(ctx, cost); fits || err != nil {
+		return err
+	}
 	began := time.Now()
 	_, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE)
 	if a.times.since(began, "Alarm", err); err != nil {
@@ -70,6 +77,18 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 			slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 	}
 	return apierr.ErrNoSpace
+}
+
+// awaitCompaction reports whether automatic compaction has made room for cost bytes. If it is merely too slow, the write
+// fails without an alarm, which would stop all acquires until an operator disarms it.
+func (a *admission) awaitCompaction(ctx context.Context, cost int) (bool, error) {
+	if a.awaitRoom == nil {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, a.timeout, apierr.ErrTooManyRequests)
+	defer cancel()
+	fits, err := a.awaitRoom(ctx, int64(cost))
+	return fits, apierr.Status(err)
 }
 
 // write rejects a write if it is too large, its context has ended, or an alarm forbids it. It confirms an alarm with a read

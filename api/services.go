@@ -40,6 +40,7 @@ func (s *Server) services() *services {
 	})
 	admit := &admission{
 		rules: ru, cluster: b.Cluster, size: b.Maintenance.DBSize, quota: c.QuotaBytes, budgets: c.Budgets, tenants: c.Tenants, log: s.log, times: s.times,
+		awaitRoom: c.AwaitRoom, timeout: c.RequestTimeout,
 	}
 	gate := &gate{
 		users: b.Users, follower: newAuthFollower(b.Users), tokens: c.Tokens, storedTokens: b.Tokens,

@@ -106,7 +106,7 @@ func loginFor(t *testing.T, addr, key string) *clientv3.Client {
 	return etcd
 }
 
-func TestRenewalsStartTheDefaultCompaction(t *testing.T) {
+func TestRenewalsAreCompactedByDefault(t *testing.T) {
 	t.Parallel()
 	const recordSize, recordsInQuota, retained = 20_000, 50, 40
 	for name, prefix := range map[string]string{"plain": "", "namespace": "app/"} {

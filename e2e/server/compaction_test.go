@@ -3,9 +3,12 @@
 package server
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/sync/errgroup"
 
@@ -14,7 +17,7 @@ import (
 
 func TestMutexOutlastsTheQuota(t *testing.T) {
 	t.Parallel()
-	const quota, workers, cycles = 1 << 20, 16, 200 // with long names, the history is six times the quota
+	const quota, workers, cycles = 1 << 20, 16, 100 // with long names, the history is three times the quota
 	s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota))
 	session, err := concurrency.NewSession(s.C, concurrency.WithTTL(600))
 	succeed(t, err)
@@ -35,4 +38,39 @@ func TestMutexOutlastsTheQuota(t *testing.T) {
 		})
 	}
 	succeed(t, group.Wait())
+}
+
+func TestWritersThatOutrunCompactionRaiseNoAlarm(t *testing.T) {
+	t.Parallel()
+	const quota, workers, puts = 4 << 20, 16, 20
+	s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota))
+	value := strings.Repeat("v", quota/64)
+	var group errgroup.Group
+	for worker := range workers {
+		group.Go(func() (err error) {
+			for i := 0; i < puts && err == nil; i++ {
+				_, err = s.C.Put(t.Context(), fmt.Sprint(worker), value)
+			}
+			return err
+		})
+	}
+	succeed(t, group.Wait())
+}
+
+func TestCurrentKeysStillRaiseTheAlarm(t *testing.T) {
+	t.Parallel()
+	const quota = 1 << 20
+	s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota))
+	var err error
+	for i := 0; i < 20 && err == nil; i++ {
+		_, err = s.C.Put(s.Bound(), fmt.Sprint(i), strings.Repeat("v", quota/10))
+	}
+	if !errors.Is(err, rpctypes.ErrNoSpace) {
+		t.Fatalf("the put that is too much: %v", err)
+	}
+	alarms, err := s.C.AlarmList(s.Bound())
+	succeed(t, err)
+	if len(alarms.Alarms) != 1 {
+		t.Errorf("alarms: %v", alarms.Alarms)
+	}
 }

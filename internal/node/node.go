@@ -282,6 +282,7 @@ func (n *Node) openServer(o *Options) error {
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: n.metrics.Locks, SlowRequest: c.SlowRequest, Stranded: n.router.Stranded,
+		AwaitRoom: n.quota.AwaitRoom,
 	}))
 	if err == nil {
 		n.member.Answer(n.server.Waits, n.metrics.Locks.Receive)

@@ -3,6 +3,9 @@
 package node
 
 import (
+	"maps"
+	"net/http"
+	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,4 +46,23 @@ func TestRetentionIsProjected(t *testing.T) {
 		}
 		return false
 	})
+}
+
+// An open view stands in for a slow sweep.
+func TestWriteThatOutwaitsCompactionRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--quota-backend-bytes=200000")
+	c.start(c.machines...)
+	u, n := &lockUser{T: t, c: c}, c.machines[0].node
+	view := slices.Collect(maps.Values(n.replicas.Serving()))[0].Store().View()
+	defer view.Close()
+	for n.router.DBSize() < 200000 {
+		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
+		check(t, err)
+	}
+	u.post(http.StatusTooManyRequests, "locks/acquire", `{"lock_key":"l","lease_time_ms":60000}`)
+	view.Close()
+	if !u.cycle() {
+		t.Errorf("the store stays full; alarms: %v", n.cluster.Alarms())
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,8 @@ const (
 	minHistoryShare = 20
 	// A compaction takes one in compactionParts of the revisions, which spreads the work evenly over time.
 	compactionParts = 16
+	// roomInterval is how often a write that waits for room checks the size of the store.
+	roomInterval = 100 * time.Millisecond
 )
 
 // Store is the part of the router that Quota uses.
@@ -60,6 +63,8 @@ type Quota struct {
 
 	// wake, of capacity 1, requests a check.
 	wake chan struct{}
+	// exhausted counts the checks that left the store nearly full, because too little history remained.
+	exhausted atomic.Int64
 
 	// warned is the time of the last warning. It belongs to run.
 	warned time.Time
@@ -114,6 +119,22 @@ func (w *Quota) NoteWrite() {
 	}
 }
 
+// AwaitRoom waits while compaction frees space, and reports whether bytes more then fit into the quota.
+// It returns false if compaction is off or can free no more, and an error only if ctx ends.
+func (w *Quota) AwaitRoom(ctx context.Context, bytes int64) (bool, error) {
+	exhausted := w.exhausted.Load()
+	for w.c.Store.DBSize()+bytes >= w.c.Bytes {
+		if !w.c.Compacts || !w.nearlyFull() || w.exhausted.Load() != exhausted {
+			return false, nil
+		}
+		w.NoteWrite()
+		if !timing.Sleep(ctx, roomInterval) {
+			return false, context.Cause(ctx)
+		}
+	}
+	return true, nil
+}
+
 // run checks the quota until ctx ends.
 func (w *Quota) run(ctx context.Context) {
 	for {
@@ -139,7 +160,7 @@ func (w *Quota) run(ctx context.Context) {
 func (w *Quota) check(ctx context.Context) error {
 	for parts := int64(compactionParts); w.nearlyFull(); parts = max(parts/2, 2) {
 		if !w.c.Compacts || w.c.Store.Reclaimable() < w.c.Bytes/minHistoryShare {
-			w.warn()
+			w.giveUp()
 			break
 		}
 		w.throttle.arm()
@@ -148,8 +169,12 @@ func (w *Quota) check(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if !w.nearlyFull() {
+			break
+		}
 		revisions := w.c.Store.Revision() - compacted
-		if revisions < 2 || !w.nearlyFull() {
+		if revisions < 1 {
+			w.giveUp()
 			break
 		}
 		rev := compacted + max(revisions/parts, 1)
@@ -170,8 +195,9 @@ func (w *Quota) check(ctx context.Context) error {
 	return nil
 }
 
-// warn tells the operator, within a rate limit, that the store is nearly full and will stay so.
-func (w *Quota) warn() {
+// giveUp tells waiting writes that the store stays nearly full. Within a rate limit, it tells the operator too.
+func (w *Quota) giveUp() {
+	w.exhausted.Add(1)
 	if time.Since(w.warned) < quotaWarningInterval {
 		return
 	}
