@@ -5,6 +5,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -73,4 +74,22 @@ func TestCurrentKeysStillRaiseTheAlarm(t *testing.T) {
 	if len(alarms.Alarms) != 1 {
 		t.Errorf("alarms: %v", alarms.Alarms)
 	}
+}
+
+func TestDiskSpaceReturnsAfterCompaction(t *testing.T) {
+	t.Parallel()
+	s := harness.Serve(t, "--initial-splits=m")
+	value, random := make([]byte, 200_000), rand.NewChaCha8([32]byte{})
+	for i := range 200 {
+		_, _ = random.Read(value)
+		s.Put([]string{"a", "z"}[i%2], string(value))
+	}
+	full := sizeOf(s.Dir)
+	s.Compact(s.Revision())
+	succeed(t, harness.UntilDone(s.Bound(), func() error {
+		if size := sizeOf(s.Dir); size > full/20 {
+			return fmt.Errorf("the data directory keeps %d of %d bytes", size, full)
+		}
+		return nil
+	}))
 }

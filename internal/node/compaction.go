@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/node/compactor"
@@ -27,4 +28,14 @@ func (n *Node) watchQuota(c *config.Config) {
 	n.metrics.Gauge("retention_projected_bytes",
 		"Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",
 		func() float64 { return n.quota.Status().ProjectedBytes })
+}
+
+// startShrinker starts returning the space of removed data to the file system.
+func (n *Node) startShrinker() {
+	c := compactor.ShrinkConfig{
+		Sizes:      func() (data, stored int64) { return n.router.LocalSize(), int64(n.stateGate.stored()) },
+		Defragment: n.defragment,
+		Log:        n.log,
+	}
+	n.life.Go(func(ctx context.Context) { compactor.RunShrinker(ctx, c) })
 }

@@ -230,6 +230,7 @@ func (n *Node) open(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	n.watchDisk()
+	n.startShrinker()
 	n.startBackups(o.Config.Backup)
 	n.watchPreconditions(&o)
 	n.journal = n.openJournal()
