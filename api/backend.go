@@ -123,11 +123,8 @@ type Membership interface {
 	UpdateMember(ctx context.Context, id uint64, peerURLs []string) error
 }
 
-// NodeStatus has this node's sizes and Raft indexes for a Status response.
+// NodeStatus has this node's Raft indexes for a Status response.
 type NodeStatus struct {
-	// DBSize and DBSizeInUse are the logical sizes in bytes of all retained versions and of the
-	// current ones, each with the leases. The first is not below the second.
-	DBSize, DBSizeInUse int64
 	// RaftIndex and RaftAppliedIndex are the indexes of the data shards' logs that this
 	// node knows to be committed and has applied, added up over the shards.
 	RaftIndex, RaftAppliedIndex uint64

@@ -58,12 +58,12 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 		return nil, err
 	}
 	node := s.node.Status()
+	size := max(s.node.DBSize(), 1) // etcd's file is never empty, and etcdctl divides by its size
 	resp := &pb.StatusResponse{
-		Header:  s.headers.current(),
-		Version: ServerVersion,
-		// etcd's file is never empty, and etcdctl divides by its size.
-		DbSize:           max(node.DBSize, 1),
-		DbSizeInUse:      max(node.DBSizeInUse, 1),
+		Header:           s.headers.current(),
+		Version:          ServerVersion,
+		DbSize:           size,
+		DbSizeInUse:      size, // a logical size has no free pages, so defrag cannot lower it
 		DbSizeQuota:      s.quota,
 		Leader:           s.cluster.Leader(),
 		RaftIndex:        node.RaftIndex,

@@ -24,13 +24,14 @@ func TestStatus(t *testing.T) {
 	if got.GetDbSizeInUse() != got.GetDbSize() {
 		t.Errorf("an empty store looks fragmented: %d of %d bytes are in use", got.GetDbSizeInUse(), got.GetDbSize())
 	}
+	r.put(t, "k", "history, which is in use")
 	r.put(t, "k", "v")
 	got, err = r.maintenance.Status(t.Context(), &pb.StatusRequest{})
 	check(t, err)
 	want := &pb.StatusResponse{
-		Header: header(2), Version: "3.7.3", Leader: testMember,
+		Header: header(3), Version: "3.7.3", Leader: testMember,
 		RaftIndex: 12, RaftAppliedIndex: 11, RaftTerm: testTerm,
-		DbSize: r.DBSize(), DbSizeInUse: r.Status().DBSizeInUse, DbSizeQuota: 2 << 30,
+		DbSize: r.DBSize(), DbSizeInUse: r.DBSize(), DbSizeQuota: 2 << 30,
 		StorageVersion: "3.7.0", DowngradeInfo: &pb.DowngradeInfo{},
 	}
 	diff(t, want, got)

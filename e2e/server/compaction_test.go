@@ -84,6 +84,11 @@ func TestDiskSpaceReturnsAfterCompaction(t *testing.T) {
 		_, _ = random.Read(value)
 		s.Put([]string{"a", "z"}[i%2], string(value))
 	}
+	status, err := s.C.Status(s.Bound(), s.Addr)
+	succeed(t, err)
+	if status.DbSizeInUse != status.DbSize {
+		t.Errorf("history looks like fragmentation: %d of %d bytes are in use", status.DbSizeInUse, status.DbSize)
+	}
 	full := sizeOf(s.Dir)
 	s.Compact(s.Revision())
 	succeed(t, harness.UntilDone(s.Bound(), func() error {

@@ -64,7 +64,7 @@ func deleteLongKeys(t *testing.T, megabytes int, fill string) {
 	for {
 		status, err := c.Status(ctx, p.Addr)
 		succeed(t, err)
-		if status.DbSizeInUse < 1<<20 && status.DbSize < 1<<20 {
+		if status.DbSize < 1<<20 {
 			break
 		}
 		<-time.After(50 * time.Millisecond)

@@ -79,7 +79,6 @@ type Maintenance interface {
 
 // NodeStatus has the fields that api.NodeStatus describes.
 type NodeStatus struct {
-	DBSize, DBSizeInUse         int64
 	RaftIndex, RaftAppliedIndex uint64
 }
 

@@ -25,6 +25,10 @@ func (n *Node) watchQuota(c *config.Config) {
 		Store: n.router, Bytes: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), Compacts: c.CompactNearQuota,
 		Period: c.CompactionPeriod, Revisions: c.CompactionRevisions, Log: n.log,
 	})
+	n.metrics.Gauge("store_current_bytes", "Logical size of the current versions and leases, which no compaction can free.", func() float64 {
+		_, current := n.router.Sizes()
+		return float64(current)
+	})
 	n.metrics.Gauge("retention_projected_bytes",
 		"Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",
 		func() float64 { return n.quota.Status().ProjectedBytes })

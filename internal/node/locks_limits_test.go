@@ -38,8 +38,9 @@ func TestLockCycleIsTwoEntries(t *testing.T) {
 	before := n.Status().RaftAppliedIndex
 	u.cycle()
 	until(t, "the release is counted", func() bool { return n.Status().RaftAppliedIndex >= before+2 })
-	if status := n.Status(); status.RaftAppliedIndex != before+2 || status.DBSizeInUse != 0 {
-		t.Errorf("%d entries; %d bytes are still in use", status.RaftAppliedIndex-before, status.DBSizeInUse)
+	_, current := n.node.router.Sizes()
+	if entries := n.Status().RaftAppliedIndex - before; entries != 2 || current != 0 {
+		t.Errorf("%d entries; %d bytes are still in use", entries, current)
 	}
 }
 

@@ -76,11 +76,10 @@ func (m maintenance) OwnKey() []byte {
 	return key
 }
 
-// Status tells the cluster's sizes and the node's places in the data shards' logs, added up. The sums of two nodes
+// Status tells the node's places in the data shards' logs, added up. The sums of two nodes
 // with the same shards can be compared: one that lags in any log has the lower one.
 func (m maintenance) Status() contract.NodeStatus {
 	var status contract.NodeStatus
-	status.DBSize, status.DBSizeInUse = m.node.router.Sizes()
 	for _, r := range control.OwnReplicas(m.node.replicas) {
 		// The applied index first, which the committed one is then not below.
 		status.RaftAppliedIndex += r.Applied()

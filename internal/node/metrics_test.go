@@ -226,7 +226,7 @@ func keyDeeds() []deed {
 			etcd_server_client_requests_total etcd_server_request_duration_seconds etcd_server_apply_duration_seconds
 			etcd_mvcc_put_total etcd_debugging_mvcc_total_put_size_in_bytes etcd_debugging_mvcc_keys_total
 			etcd_debugging_mvcc_current_revision etcd_mvcc_db_total_size_in_bytes etcd_mvcc_db_total_size_in_use_in_bytes
-			latchkey_shard_keys latchkey_shard_bytes latchkey_shard_writes_total`},
+			latchkey_shard_keys latchkey_shard_bytes latchkey_shard_writes_total latchkey_store_current_bytes`},
 		{"range", func(ctx context.Context, n *measuredNode) error {
 			_, err := pb.NewKVClient(n.conn).Range(ctx, &pb.RangeRequest{Key: key})
 			return err

@@ -21,7 +21,7 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
 /** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
-/** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeInUse?: string, dbSizeQuota?: string, errors?: string[]}} Status */
+/** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
 /** @typedef {{member_id: string, name: string, learner?: boolean, joining?: boolean, leaving?: boolean}} Replica */

@@ -67,11 +67,10 @@ function tile(label, value, ...detail) {
 function quotaTile(status) {
   const size = Number(status.dbSize);
   const quota = Number(status.dbSizeQuota ?? 0);
-  const history = `${bytes(size - Number(status.dbSizeInUse ?? 0))} is history`;
-  if (quota <= 0) return tile("Quota", bytes(size), `No quota · ${history}`);
+  if (quota <= 0) return tile("Quota", bytes(size), "No quota");
   return tile("Quota", `${bytes(size)} of ${bytes(quota)}`,
     h("progress", { max: quota, value: size, class: size >= 0.8 * quota && "high", "aria-label": "Quota used" }),
-    `${number((100 * size) / quota)}% used · ${history}`);
+    `${number((100 * size) / quota)}% used, including history`);
 }
 
 /**
