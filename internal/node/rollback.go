@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/member/rollback"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -89,6 +90,6 @@ func (n *Node) linearizableRevision(ctx context.Context) (int64, error) {
 		block, err := n.cluster.Newest(ctx)
 		return block.Newest, err
 	}
-	resp, err := n.router.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	resp, err := n.router.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
 	return resp.GetHeader().GetRevision(), err
 }

@@ -236,3 +236,14 @@ func TestLaggingNodeRecordsNoRollback(t *testing.T) {
 		})
 	}
 }
+
+func TestRollbackCheckPassesWithAuth(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--backup-url", t.TempDir(), "--bcrypt-cost=4")
+	m := c.machines[0]
+	c.start(m)
+	enableTwinUser(t, pb.NewAuthClient(m.plainConn(t)))
+	c.stop(m)
+	c.start(m)
+	until(t, "the node admits puts", m.node.rollback.open)
+}
