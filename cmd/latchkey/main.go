@@ -106,7 +106,7 @@ func exitCode(err error) int {
 	if errors.As(err, &usage) {
 		return exitUsage
 	}
-	for _, unfit := range []error{node.ErrListen, datadir.ErrLogShards, datadir.ErrEtcd, datadir.ErrNested} {
+	for _, unfit := range []error{node.ErrListen, node.ErrFewerMembers, datadir.ErrLogShards, datadir.ErrEtcd, datadir.ErrNested} {
 		if errors.Is(err, unfit) {
 			return exitUsage
 		}

@@ -191,14 +191,15 @@ func TestCrashesDuringRestoreAndJoin(t *testing.T) {
 }
 
 // Nodes that were restored without --initial-cluster are separate clusters, and each would grant the same lock.
-func TestRestoreOfOtherMembersIsReported(t *testing.T) {
+func TestRestoreOfOtherMembersIsRefused(t *testing.T) {
 	t.Parallel()
 	self := "http://" + harness.FreeAddr(t)
 	p := unstarted(t, "--listen-peer-urls", self, "--initial-advertise-peer-urls", self, "--initial-cluster=default="+self+",other=http://127.0.0.1:1")
 	restoreInto(t, p)
+	if code, log := p.RunToEnd(); code != 2 || !strings.Contains(log, "restored with fewer members") {
+		t.Errorf("exit code %d: %s", code, log)
+	}
+	p.Args = append(p.Args, "--initial-cluster=default="+self)
 	p.Start()
 	p.Kill()
-	if log := p.Log.String(); !strings.Contains(log, "restored with fewer members") {
-		t.Errorf("no warning in the log: %s", log)
-	}
 }

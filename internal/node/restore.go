@@ -45,6 +45,20 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	})
 }
 
+// ErrFewerMembers is returned if a restored node would form a cluster without some of the nodes of --initial-cluster.
+var ErrFewerMembers = errors.New("this directory was restored with fewer members than --initial-cluster lists")
+
+// checkRestoredMembers refuses the first start of a directory whose restore omitted other nodes. If all nodes were restored
+// that way, each would be a cluster of its own. With the state auto, the omitted nodes join instead.
+func checkRestoredMembers(c *config.Config, id *datadir.Identity) error {
+	restored := max(len(id.Nodes), 1)
+	if id.Restore == nil || id.Whole || c.ClusterState == config.AutoCluster || len(c.InitialCluster) <= restored {
+		return nil
+	}
+	return fmt.Errorf("%w (%d of %d), so the others would form separate clusters that grant the same locks; "+
+		"restore again on every node with this --initial-cluster, or list only the restored members in it", ErrFewerMembers, restored, len(c.InitialCluster))
+}
+
 // loadBackup makes the state that a restored node begins with, in its first start.
 func (n *Node) loadBackup(o *Options) error {
 	id := n.dir.Identity()
@@ -58,9 +72,8 @@ func (n *Node) loadBackup(o *Options) error {
 	if id.Whole {
 		return restore.CheckLoaded(n.state)
 	}
-	if !n.auto && len(c.InitialCluster) > len(id.Nodes) && len(c.InitialCluster) > 1 {
-		n.log.Warn("this directory was restored with fewer members than --initial-cluster lists, so the others are not in its cluster; "+
-			"to form one cluster, restore again on every node with that --initial-cluster", slog.Int("members", max(len(id.Nodes), 1)))
+	if err := checkRestoredMembers(&c, &id); err != nil {
+		return err
 	}
 	tables := tablesOf(o.StateFS, n.dir)
 	switch err := tables.Ingest(n.state, tableOptions(o.StateFS), n.dir.Temp()); {

@@ -46,6 +46,7 @@ func (v *validation) checkDirectory() *datadir.Identity {
 		v.add(SeverityError, err)
 	case id != nil:
 		v.checkIdentity(id)
+		v.add(SeverityError, checkRestoredMembers(c, id))
 	default:
 		v.add(SeverityNote, fmt.Errorf("%s holds no node yet, so a start would follow --initial-cluster-state=%s", c.DataDir, c.ClusterState))
 		if c.ClusterState == config.ExistingCluster {
