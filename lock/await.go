@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // await returns the grant of a queued ticket when its entry holds the lock. It returns errOwnEntry if
@@ -74,12 +76,8 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 				return err
 			}
 		case p := <-w.moved:
-			if err := w.permit.Check(ctx); err != nil {
+			if err := t.reportPosition(ctx, w.permit, p); err != nil {
 				return err
-			}
-			if p.Before != t.before {
-				t.before = p.Before
-				t.r.Moved(t.name, p)
 			}
 		case <-t.renewalDue():
 			if err := t.keepAlive(ctx); err != nil {
@@ -89,6 +87,18 @@ func (t *ticket) awaitTurn(ctx context.Context, w *waiter, soon func()) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// reportPosition tells the caller of a new position. A caller with an old password learns nothing, but stays queued.
+func (t *ticket) reportPosition(ctx context.Context, permit contract.Permit, p Position) error {
+	if permit.Check(ctx) != nil {
+		return permit.CheckWaiter(ctx)
+	}
+	if p.Before != t.before {
+		t.before = p.Before
+		t.r.Moved(t.name, p)
+	}
+	return nil
 }
 
 // giveUp ends a wait with reason, or with a NotGrantedError if that is nil. If the entry holds the lock

@@ -323,6 +323,15 @@ func TestAcquireStreamReportsNoPositionAfterAPasswordChange(t *testing.T) {
 
 	p.setPassword("other")
 	p.must(pb.NewLeaseClient(p.root).LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: holderLease}))
+	for range 20 { // a cancellation would apply among these writes
+		p.put("b/other", "")
+	}
+	queue, err := pb.NewKVClient(p.root).Range(t.Context(), &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
+	check(t, err)
+	if queue.Count != 2 {
+		t.Errorf("the waiter has left the queue: %v", queue.Kvs)
+	}
+	p.must(pb.NewLeaseClient(p.root).LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: holderLease + 1}))
 	if resp, err := stream.Recv(); !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
 		t.Errorf("after the change: %v, %v", resp, err)
 	}
