@@ -65,7 +65,8 @@ func (f *authFollower) advance(ctx context.Context) {
 	if err == nil && users.Epoch < known {
 		users, err = f.users.ConfirmUsers(ctx)
 	}
-	if err == nil {
+	// After a return to disk snapshots, a barrier can be above every auth state. The same state must not wake the permits again.
+	if err == nil && users.Epoch > f.current.Load().users.Epoch {
 		f.publish(users)
 	}
 }
