@@ -107,7 +107,10 @@ func (w *Quota) Admit(ctx context.Context, mode contract.Mode, request proto.Mes
 	return w.throttle.admit(ctx, mode, request)
 }
 
-func (w *Quota) nearlyFull() bool { return w.c.Bytes > 0 && w.c.Store.DBSize() >= w.c.Bytes/4*3 }
+// threshold is the size in bytes from which the store is nearly full.
+func (w *Quota) threshold() int64 { return w.c.Bytes / 4 * 3 }
+
+func (w *Quota) nearlyFull() bool { return w.c.Bytes > 0 && w.c.Store.DBSize() >= w.threshold() }
 
 // NoteWrite starts a compaction at once if a write has made one due.
 func (w *Quota) NoteWrite() {
@@ -123,8 +126,8 @@ func (w *Quota) NoteWrite() {
 // It returns false if compaction is off or can free no more, and an error only if ctx ends.
 func (w *Quota) AwaitRoom(ctx context.Context, bytes int64) (bool, error) {
 	exhausted := w.exhausted.Load()
-	for w.c.Store.DBSize()+bytes >= w.c.Bytes {
-		if !w.c.Compacts || !w.nearlyFull() || w.exhausted.Load() != exhausted {
+	for size := w.c.Store.DBSize(); size+bytes >= w.c.Bytes; size = w.c.Store.DBSize() {
+		if !w.c.Compacts || size < w.threshold() || w.exhausted.Load() != exhausted {
 			return false, nil
 		}
 		w.NoteWrite()
