@@ -83,7 +83,7 @@ func (l Layout) serverFlags(i int, dir string) []string {
 		"--listen-client-urls=http://" + l.endpoint(i), "--advertise-client-urls=http://" + l.endpoint(i),
 		"--listen-peer-urls=" + l.peerURL(i), "--initial-advertise-peer-urls=" + l.peerURL(i),
 		"--initial-cluster=" + strings.Join(members, ","), "--initial-splits=" + strings.Join(l.splits(), ","),
-		"--log-shards=1",       // the nodes share one disk
+		"--log-shards=1", // the nodes share one disk
 	}
 }
 
