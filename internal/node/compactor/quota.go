@@ -8,6 +8,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
@@ -21,6 +22,8 @@ const (
 	quotaInterval = time.Second
 	// quotaWarningInterval is the shortest time between two warnings.
 	quotaWarningInterval = 10 * time.Minute
+	// reportInterval is the shortest time between two log records about compactions.
+	reportInterval = time.Minute
 	// History is compacted only while it takes at least 1/minHistoryShare of the quota. A store that is
 	// full of current keys thus keeps some history for its watchers.
 	minHistoryShare = 20
@@ -68,11 +71,14 @@ type Quota struct {
 
 	// warned is the time of the last warning. It belongs to run.
 	warned time.Time
+	// reports limits the log records about compactions.
+	reports rate.Sometimes
 }
 
 // StartQuota starts watching the quota. The caller must call Close.
 func StartQuota(c QuotaConfig) *Quota {
 	w := &Quota{c: c, throttle: &throttle{quota: c.Bytes, size: c.Store.DBSize}, wake: make(chan struct{}, 1)}
+	w.reports.Interval = reportInterval
 	if !c.Compacts {
 		w.forecast.period, w.forecast.revisions = c.Period, c.Revisions
 		if c.Bytes > 0 {
@@ -191,8 +197,10 @@ func (w *Quota) check(ctx context.Context) error {
 		if _, err := w.c.Store.AwaitCompacted(ctx); err != nil {
 			return err
 		}
-		w.c.Log.Info("compacted older history to stay within the quota",
-			slog.Int64("revision", rev), slog.Int64("size_bytes", w.c.Store.DBSize()))
+		w.reports.Do(func() {
+			w.c.Log.Info("compacted older history to stay within the quota",
+				slog.Int64("revision", rev), slog.Int64("size_bytes", w.c.Store.DBSize()))
+		})
 	}
 	w.throttle.disarm()
 	return nil
