@@ -190,7 +190,7 @@ groups:
         expr: max by (job) (latchkey_rollback_detected{job=~".*latchkey.*"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has returned on older data than its backups show. Decide which data to keep, then move the abandoned backups away."
+          summary: "{{ $labels.job }} has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away."
       - alert: LatchkeyAutoRestored
         expr: min by (job) (latchkey_auto_restore_age_seconds{job=~".*latchkey.*"}) < 86400
         labels: {severity: warning}

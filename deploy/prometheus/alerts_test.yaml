@@ -442,7 +442,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: latchkey has returned on older data than its backups show. Decide which data to keep, then move the abandoned backups away.
+              summary: latchkey has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away.
       - {alertname: LatchkeyRollbackDetected, eval_time: 2m, exp_alerts: []}
 
   - interval: 1m

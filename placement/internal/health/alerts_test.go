@@ -110,7 +110,7 @@ var alertCases = map[string]struct {
 	"BudgetRefusing":         {"> 0", reads(vitals.BudgetRefusals, "memory", series{Increase: 1}), "memory budget of n1 refused"},
 	"BudgetQueueing":         {">= 1", reads(vitals.BudgetWaiting, "memory", series{Mean: 1}), "waited for the memory budget"},
 	"BackupOverdue":          {"> 2 * max", reads(vitals.BackupAge, "", series{Value: 8100}), "2h15m0s old"},
-	"RollbackDetected":       {"== 1", reads(vitals.RollbackDetected, "", series{Value: 1}), "returned on older data"},
+	"RollbackDetected":       {"== 1", reads(vitals.RollbackDetected, "", series{Value: 1}), "returned to older data"},
 	"BackupFailing":          {"> 3", reads(vitals.BackupFailures, "", series{Increase: 3}), "3 attempts"},
 	"RecoveryBlocked":        {"== 1", fails(vitals.Token), "n1 would be unable to rejoin if it lost its data: the reason"},
 	"RecoverySettingsDiffer": {"!= min", lacksAutoRestore, "n1 and n2 differ in --auto-restore"},

@@ -71,7 +71,7 @@ func (c *checking) checkRecoverySettings() {
 
 func (c *checking) checkRestore() {
 	if c.sum(vitals.RollbackDetected).Value > 0 {
-		c.problems.add("this cluster has returned on older data, such as a disk snapshot: --backup-url has backups with writes that it lacks",
+		c.problems.add("this cluster has returned to older data, such as a disk snapshot: --backup-url has backups with writes that it lacks",
 			"finalize any held upgrade, decide which data to keep (see docs/operate/disasters.md), and only then move those backups out of --backup-url")
 	}
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {
