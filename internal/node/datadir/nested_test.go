@@ -125,7 +125,7 @@ func TestSearchFollowsLinks(t *testing.T) {
 	touch(t, c.FS, filepath.Join(c.Path, "backups", "node.json"))
 	for name, target := range map[string]string{"a": ".", "b": ".", "loop": "loop", "dangling": "nothing", "volume": elsewhere} {
 		if err := os.Symlink(target, filepath.Join(c.Path, name)); err != nil {
-			t.Skip(err)
+			t.Fatal(err)
 		}
 	}
 	if _, err := Inspect(c); err != nil {
