@@ -114,12 +114,6 @@ func TestNewNodesFormNoTwin(t *testing.T) {
 		{name: "three to seven", from: 3, to: 7},
 		{"the cluster was restored", 1, 3, func(c *cluster, old, _ []*machine) { c.restore(old...) }},
 		{"the new nodes were restored", 1, 3, func(c *cluster, _, fresh []*machine) { c.restore(fresh...) }},
-		{"each node was restored alone", 1, 2, func(c *cluster, _, fresh []*machine) {
-			m, flags := fresh[0], fresh[0].flags
-			m.flags = append(m.flags, listing(c.t, m))
-			c.restore(c.machines...)
-			m.flags = flags
-		}},
 		{"peer TLS", 1, 3, func(c *cluster, _, _ []*machine) {
 			dir, ca := c.t.TempDir(), testcert.NewAuthority(c.t, "ca")
 			testcert.WritePEM(c.t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", ca.Cert.Raw)
@@ -143,6 +137,20 @@ func TestNewNodesFormNoTwin(t *testing.T) {
 			c.refuses(fresh, "belongs to another cluster", "etcdctl member add", "--initial-cluster-state=existing")
 			c.put("ledger", "held")
 		})
+	}
+}
+
+// The refusal needs no running peer.
+func TestNodeThatWasRestoredAloneFormsNoTwin(t *testing.T) {
+	c := newCluster(t, 2)
+	m := c.machines[1]
+	flags := m.flags
+	m.flags = append(m.flags, listing(t, m))
+	c.restore(m)
+	m.flags = flags
+	results, _ := c.begin(m)
+	if err := <-results; !errors.Is(err, ErrFewerMembers) {
+		t.Errorf("the start ended with %v, want %v", err, ErrFewerMembers)
 	}
 }
 
