@@ -210,7 +210,7 @@ func (c *Config) compactionOptions() []option {
 	return []option{
 		{name: "auto-compaction-mode", value: choice(&c.CompactionMode, PeriodicCompaction, RevisionCompaction), help: "Unit of --auto-compaction-retention: periodic (time) or revision (number of revisions)"},
 		{name: "auto-compaction-retention", value: noted{text(&c.compactionRetention), &c.retentionGiven}, help: "History to keep: hours, a duration such as 30m, or a number of revisions; 0 sets no limit"},
-		{name: "compact-near-quota", value: noted{toggle(&c.CompactNearQuota), &c.nearQuotaGiven}, help: "Compact the oldest history at 75% of the quota, even within --auto-compaction-retention. It is on by default, unless that flag is given"},
+		{name: "compact-near-quota", value: noted{toggle(&c.CompactNearQuota), &c.nearQuotaGiven}, help: "Compact the oldest history at 75% of the quota, even within --auto-compaction-retention. It is on by default if you set no retention"},
 		{name: "compaction-batch-limit", value: unreadNumber(0, math.MaxInt), idle: idleBackend},
 		{name: "compaction-sleep-interval", value: unreadDuration(0), idle: idleBackend},
 	}
