@@ -12,32 +12,49 @@ import (
 // Detected reports whether the destination has backups of a history that a rollback has abandoned.
 func (g *Guard) Detected() bool { return g.detected.Load() }
 
+// abandoned is what a node has learned about the backups of an abandoned history.
+type abandoned struct {
+	// gone is the last rollback of which no such backups remain.
+	gone system.RollbackRecord
+	// own caches the headers of this cluster's backups.
+	own []store.Candidate
+}
+
 // watchAbandoned lists the destination after each rollback, until the backups of the abandoned history are gone.
 func (g *Guard) watchAbandoned(ctx context.Context) {
-	var resolved system.RollbackRecord
-	var own []store.Candidate
+	var known abandoned
 	for ctx.Err() == nil {
 		state, changed := g.c.Cluster.Changes()
-		r := state.Cluster.Rollback
-		if r == resolved {
+		if state.Cluster.Rollback == known.gone {
 			select {
 			case <-changed:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		if backups, err := list(ctx, g.c.Store); err == nil {
-			remain := len(backups[r.Successor]) > 0
-			if r.Successor == 0 {
-				own = rank(ctx, g.c.Store, backups[state.Cluster.ID], own)
-				remain = anyBelow(own, r.Revision)
-			}
-			g.detected.Store(remain)
-			if !remain && !slices.ContainsFunc(own, store.Candidate.Undecided) {
-				resolved = r
-			}
-		}
+		g.updateAlert(ctx, state.Cluster, &known)
 		timing.Sleep(ctx, maxPause)
+	}
+}
+
+// updateAlert sets Detected from one listing, unless the backups that the last rollback abandoned are known to be gone.
+func (g *Guard) updateAlert(ctx context.Context, cluster system.ClusterRecord, known *abandoned) {
+	r := cluster.Rollback
+	if r == known.gone {
+		return
+	}
+	backups, err := list(ctx, g.c.Store)
+	if err != nil {
+		return
+	}
+	remain := len(backups[r.Successor]) > 0
+	if r.Successor == 0 {
+		known.own = rank(ctx, g.c.Store, backups[cluster.ID], known.own)
+		remain = anyBelow(known.own, r.Revision)
+	}
+	g.detected.Store(remain)
+	if !remain && !slices.ContainsFunc(known.own, store.Candidate.Undecided) {
+		known.gone = r
 	}
 }
 

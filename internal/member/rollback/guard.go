@@ -94,7 +94,7 @@ func (g *Guard) Admitted() <-chan struct{} { return g.admitted }
 // Checked reports whether the node or a peer has ruled a rollback out or recorded it.
 func (g *Guard) Checked() bool { return g.checked.Load() }
 
-// Run repeats Check until it has a result, and then keeps Detected current until ctx ends.
+// Run repeats Check until it has a result, and keeps Detected current until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
 	if g.readStart(ctx) != nil {
 		return
@@ -104,11 +104,19 @@ func (g *Guard) Run(ctx context.Context) {
 		g.admitIfOverdue()
 	})
 	defer overdue.Stop()
+	var known abandoned
 	for pause := minPause; ; pause = timing.Backoff(pause, minPause, maxPause) {
-		if err := g.Check(ctx); err != nil && ctx.Err() == nil && pause == minPause {
+		err := g.Check(ctx)
+		if g.finished.Load() {
+			break
+		}
+		if err == nil {
+			// The check may be repeated for maxDoubt, and another node may have recorded a rollback.
+			g.updateAlert(ctx, g.cluster(), &known)
+		} else if ctx.Err() == nil && pause == minPause {
 			g.c.Log.Warn("cannot check the backups for a rollback; retrying", slog.String("error", err.Error()))
 		}
-		if g.finished.Load() || !timing.Sleep(ctx, pause) {
+		if !timing.Sleep(ctx, pause) {
 			break
 		}
 	}

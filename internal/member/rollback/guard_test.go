@@ -270,3 +270,24 @@ func TestCopyThatBeginsLaterIsNoSuccessor(t *testing.T) {
 		w.expect(t, time.Minute, true, false)
 	})
 }
+
+// A node repeats its check while it sees no backup of its cluster from before its start.
+func TestAlertOfARollbackThatAPeerRecordedDuringTheCheck(t *testing.T) {
+	run(t, []taken{{self, 0, 90}, {other, 0, 1000}}, func(t *testing.T, w *world) {
+		t.Helper()
+		w.peer.Store(true)
+		w.state.Store(&system.State{Cluster: system.ClusterRecord{ID: self, Rollback: system.RollbackRecord{Successor: other, Revision: 2000}}})
+		w.expect(t, time.Millisecond, true, false)
+		if w.finished.Load() {
+			t.Fatal("the test did not reach its precondition: the check has ended")
+		}
+		if !w.Detected() {
+			t.Error("no alert while the destination has the successor's backups")
+		}
+		w.emptied.Store(true)
+		w.expect(t, time.Minute, true, false)
+		if w.Detected() {
+			t.Error("the alert outlasts the successor's backups")
+		}
+	})
+}
