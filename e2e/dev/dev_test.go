@@ -69,7 +69,7 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 	for sig, code := range map[syscall.Signal]int{syscall.SIGINT: 0, syscall.SIGTERM: 0, syscall.SIGHUP: 0, syscall.SIGKILL: -1} {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
-			cmd, tmp := command(t, "--nodes", "2", "--shards", "1")
+			cmd, tmp := command(t, "--nodes", "2", "--shards", "1", ownPorts(t, 2))
 			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // as in a terminal, whose session does not include init
 			d := harness.StartDevCommand(t, cmd)
 			frozen := firstProcess(t, d, "n2")
@@ -90,7 +90,7 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 // Without a frozen node the kernel sends no SIGHUP, so only the pipe can end this one.
 func TestNodeExitsWithItsParent(t *testing.T) {
 	t.Parallel()
-	cmd, _ := command(t, "--nodes", "1")
+	cmd, _ := command(t, "--nodes", "1", ownPorts(t, 1))
 	d := harness.StartDevCommand(t, cmd)
 	defer firstProcess(t, d, "n1").Kill()
 	harness.Must(t, "kill", cmd.Process.Kill())
@@ -134,7 +134,7 @@ func TestKeptDirectory(t *testing.T) {
 		harness.Must(t, "interrupt", d.Cmd.Process.Signal(syscall.SIGINT))
 		d.Wait()
 	}
-	d := harness.StartDev(t, "--dir", dir, "--shards", "2")
+	d := harness.StartDev(t, "--dir", dir, "--shards", "2", ownPorts(t, 3))
 	etcd := harness.Dial(t, d.Endpoints...)
 	defer etcd.Close()
 	put, err := etcd.Put(t.Context(), "report", "kept")
@@ -154,7 +154,7 @@ func TestKeptDirectory(t *testing.T) {
 func TestKeptDirectoryWithAuthentication(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := harness.StartDev(t, "--dir", dir, "--nodes", "1")
+	d := harness.StartDev(t, "--dir", dir, "--nodes", "1", ownPorts(t, 1))
 	etcd := harness.Dial(t, d.Endpoints...)
 	defer etcd.Close()
 	user, err := etcd.UserAdd(t.Context(), "root", "secret")
@@ -171,7 +171,7 @@ func TestKeptDirectoryWithAuthentication(t *testing.T) {
 func TestNodeThatCannotStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := harness.StartDev(t, "--dir", dir, "--nodes", "1")
+	d := harness.StartDev(t, "--dir", dir, "--nodes", "1", ownPorts(t, 1))
 	harness.Must(t, "kill", firstProcess(t, d, "n1").Kill())
 	d.Await("n1 exited")
 	data := filepath.Join(dir, "n1")

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"regexp"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -36,6 +38,20 @@ func command(t *testing.T, args ...string) (*exec.Cmd, string) {
 	cmd := exec.CommandContext(ctx, bin, append([]string{"dev", "--port", "0"}, args...)...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
 	return cmd, tmp
+}
+
+// ownPorts returns a --port flag for a test that uses the ports after the command has exited. With --port 0,
+// another test's cluster could pick them by then.
+func ownPorts(t *testing.T, nodes int) string {
+	t.Helper()
+	port := func(addr string) int { return int(netip.MustParseAddrPort(addr).Port()) }
+	for {
+		addrs, err := freeport.Addrs(2 * nodes)
+		first := port(harness.Must(t, addrs, err)[0])
+		if port(addrs[len(addrs)-1]) == first+len(addrs)-1 {
+			return "--port=" + strconv.Itoa(first)
+		}
+	}
 }
 
 // fails checks that latchkey dev exits with 1, prints a message, and leaves no temporary directory.

@@ -123,3 +123,22 @@ func TestOpenDirectory(t *testing.T) {
 		t.Errorf("an unrelated directory now has %v", entries)
 	}
 }
+
+// No node listens here, as between the choice of the ports and a node's start or restart.
+func TestConcurrentClustersPickDifferentPorts(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	picked := make(map[int]bool)
+	for range 60 {
+		d, err := openDirectory(t.Context(), Config{Layout: Layout{Nodes: maxNodes, Shards: 1}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { d.close() })
+		for port := d.layout.Port; port < d.layout.Port+2*maxNodes; port++ {
+			if picked[port] {
+				t.Fatalf("two clusters have picked port %d", port)
+			}
+			picked[port] = true
+		}
+	}
+}

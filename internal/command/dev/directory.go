@@ -26,18 +26,25 @@ type directory struct {
 	layout Layout
 	// lock is nil in a temporary directory.
 	lock *fileutil.LockedFile
+	// ports is empty unless this run has picked them.
+	ports reservation
 }
 
 // openDirectory prepares the directory, and checks that the cluster's ports are free. It creates
 // nothing for a new cluster whose ports are taken.
-func openDirectory(ctx context.Context, c Config) (*directory, error) {
+func openDirectory(ctx context.Context, c Config) (_ *directory, err error) {
 	d := new(directory)
+	defer func() {
+		if err != nil {
+			d.ports.release()
+		}
+	}()
 	kept, err := holdsCluster(c.Dir)
 	if err != nil {
 		return nil, err
 	}
 	if !kept {
-		if c.Layout, err = c.withFreePorts(ctx); err != nil {
+		if c.Layout, d.ports, err = c.withFreePorts(ctx); err != nil {
 			return nil, fmt.Errorf("%w; pass another --port, or --port 0 to pick free ports", err)
 		}
 	}
@@ -112,8 +119,9 @@ func (d *directory) loadLayout(ctx context.Context, c Config) error {
 
 func (d *directory) temporary() bool { return d.lock == nil }
 
-// close removes a temporary directory, and unlocks any other.
+// close releases the ports. It removes a temporary directory, and unlocks any other.
 func (d *directory) close() error {
+	d.ports.release()
 	if d.temporary() {
 		return os.RemoveAll(d.path)
 	}

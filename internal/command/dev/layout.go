@@ -1,11 +1,8 @@
 package dev
 
 import (
-	"context"
 	"fmt"
 	"math"
-	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -14,11 +11,6 @@ import (
 const (
 	maxNodes  = 9
 	maxShards = 64
-
-	// Free ports are chosen below the usual ephemeral ranges, so that no outgoing connection takes a
-	// node's port while the node is down.
-	firstFreePort, lastFreePort = 10_000, 19_000
-	freePortAttempts            = 100
 )
 
 // Layout holds the settings that are fixed when a cluster is created.
@@ -85,30 +77,4 @@ func (l Layout) serverFlags(i int, dir string) []string {
 		"--initial-cluster=" + strings.Join(members, ","), "--initial-splits=" + strings.Join(l.splits(), ","),
 		"--log-shards=1", // the nodes share one disk
 	}
-}
-
-// withFreePorts checks that the layout's ports are free. If Port is 0, it picks them.
-func (l Layout) withFreePorts(ctx context.Context) (_ Layout, err error) {
-	if l.Port != 0 {
-		return l, l.checkPorts(ctx)
-	}
-	for range freePortAttempts {
-		l.Port = firstFreePort + rand.IntN(lastFreePort-firstFreePort)
-		if err = l.checkPorts(ctx); err == nil {
-			break
-		}
-	}
-	return l, err
-}
-
-func (l Layout) checkPorts(ctx context.Context) error {
-	last := l.Port + 2*l.Nodes - 1
-	for port := l.Port; port <= last; port++ {
-		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback(port))
-		if err != nil {
-			return fmt.Errorf("the cluster needs ports %d to %d, but port %d is not available (%w)", l.Port, last, port, err)
-		}
-		_ = listener.Close() // it accepted nothing
-	}
-	return nil
 }
