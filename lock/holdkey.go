@@ -8,7 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 // A hold key keeps an entry's position for its minimum hold. It is reserved while it is on the entry's lease, and

@@ -1,6 +1,6 @@
 package lock
 
-import "github.com/latchkey-db/latchkey/lock/queue"
+import "github.com/latchkey-db/latchkey/internal/format/queue"
 
 // What a place says of itself, by the names that callers of this package know.
 type (

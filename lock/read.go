@@ -14,7 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 // clientKey returns the key of a client's entry if it has a lease of its own. The key depends only on the

@@ -22,7 +22,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 // via returns a client with other endpoints.

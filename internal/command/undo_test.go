@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/latchkey-db/latchkey/internal/command/undo"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/latchkeytest"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // liveNode runs commands against a server in this process.

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc/backoff"
 
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/latchkeytest"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 func TestRehearsalListsShortLeasesAndFreezesNothing(t *testing.T) {

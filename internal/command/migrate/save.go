@@ -18,7 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 var errDirection = errors.New("--to names the kind of cluster that runs at --endpoints; give the old cluster's endpoints and the new cluster's kind")

@@ -14,8 +14,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
-	"github.com/latchkey-db/latchkey/lock/queue"
 )
 
 // history replays deletions. It reuses its stream, because a client with a password logs in for each new one.

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 // A plan is a gzip stream of JSON lines: the header, and then the changes in key order.

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/lock/queue"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
 // EntryMark begins every value that matters to a lock's queue.

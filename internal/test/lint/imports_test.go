@@ -37,7 +37,7 @@ var layers = [][]group{
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/preference internal/placement/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
 	{{"format", "internal/format lock/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
-	{{"protocol", "api/latchkey lock/queue internal/format/leaderhint"}, {"fence", "fence"}},
+	{{"protocol", "api/latchkey internal/format/queue internal/format/leaderhint"}, {"fence", "fence"}},
 	{{"base", "internal/base"}},
 }
 
@@ -239,7 +239,7 @@ func TestImportTable(t *testing.T) {
 	independent := []string{"mvcc", "lease", "internal/raft"}
 	forbid(independent, independent)
 	// The set is closed under imports, so client and fence cannot reach the server indirectly either.
-	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "lock/queue", "internal/format/leaderhint", "internal/base"}
+	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "internal/format/queue", "internal/format/leaderhint", "internal/base"}
 	forbid(libraries, except(libraries...))
 	helpers := []string{"bench", "e2e", "internal/test", "latchkeytest"}
 	forbid(except(helpers...), helpers)
@@ -260,7 +260,7 @@ func TestImportFaults(t *testing.T) {
 		{listed{ImportPath: module + "/mvcc", Imports: []string{module + "/lease"}}, "mvcc must not import lease"},
 		{listed{ImportPath: module + "/shard", Imports: []string{module + "/router"}}, "shard must not import router"},
 		{listed{ImportPath: module + "/router", Imports: []string{module + "/client"}}, "router must not import client"},
-		{listed{ImportPath: module + "/lock/queue", Imports: []string{module + "/mvcc"}}, "lock/queue must not import mvcc"},
+		{listed{ImportPath: module + "/lock/queue", Imports: []string{module + "/mvcc"}}, "internal/format/queue must not import mvcc"},
 		{listed{ImportPath: module + "/internal/base/added", TestImports: []string{module + "/internal/test/testenv"}}, ""},
 		{listed{ImportPath: module + "/examples/job", Imports: []string{module + "/client", module + "/fence"}}, ""},
 		{listed{ImportPath: module + "/examples/job", Imports: []string{module + "/internal/client/hedge"}}, "examples/job must not import internal/client/hedge"},

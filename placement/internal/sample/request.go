@@ -9,8 +9,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
-	"github.com/latchkey-db/latchkey/lock/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
