@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/lock/deadlock"
+	"github.com/latchkey-db/latchkey/internal/deadlock"
 )
 
 // Peers are the other nodes of the cluster, whose callers wait there.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
-	"github.com/latchkey-db/latchkey/lock/deadlock"
 )
 
 // Bounds of what is told of waits. What is left out is told as a wait that may end, or as no

@@ -36,7 +36,7 @@ var layers = [][]group{
 	{{"contract", "internal/contract"}, {"backup", "internal/backup"}},
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/preference internal/placement/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
-	{{"format", "internal/format lock/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
+	{{"format", "internal/format internal/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
 	{{"protocol", "api/latchkey internal/format/queue internal/format/leaderhint"}, {"fence", "fence"}},
 	{{"base", "internal/base"}},
 }
