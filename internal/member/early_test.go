@@ -3,7 +3,7 @@ package member
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/system"
 )
 

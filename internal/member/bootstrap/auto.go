@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 )
 
 // ErrInitial is a cluster's response to the join request of an initial member that has never started.

@@ -6,7 +6,7 @@ package join
 import (
 	"cmp"
 
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
 )
 

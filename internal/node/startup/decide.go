@@ -1,8 +1,8 @@
 package startup
 
 import (
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 // mode is the way in which a node starts.

@@ -3,8 +3,8 @@ package startup
 import (
 	"testing"
 
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/node/config"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 // flagSets are the columns of TestDecide.

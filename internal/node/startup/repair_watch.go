@@ -10,8 +10,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member/repair"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 // WatchRepairs starts a running node's part of --auto-repair.

@@ -32,7 +32,7 @@ var layers = [][]group{
 	{{"calls", "internal/peer/remote internal/placement/control"}},
 	{{"router", "router"}, {"restore", "internal/backup/restore internal/backup/recovery"}},
 	{{"views", "internal/contract/leader internal/placement/layout internal/placement/reports internal/placement/vitals internal/admission/tenant"}},
-	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/node/datadir"}},
+	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/datadir"}},
 	{{"contract", "internal/contract"}, {"backup", "internal/backup"}},
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/preference internal/placement/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},

@@ -12,7 +12,7 @@ import (
 // foreignMethods lists the files that look for methods of a library's concrete type, which they cannot name or
 // receive only behind the library's interface.
 var foreignMethods = []string{
-	"internal/node/datadir/mode.go", "internal/raft/raftlog/sync_linux.go", // os.File
+	"internal/datadir/mode.go", "internal/raft/raftlog/sync_linux.go", // os.File
 	"internal/peer/limit.go", // tls.Conn
 	"api/call_request.go",    // gRPC's transport stream
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
-	"github.com/latchkey-db/latchkey/internal/node/datadir"
 )
 
 const firstToken = "first"
