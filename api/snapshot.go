@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 const (

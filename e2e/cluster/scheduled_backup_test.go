@@ -17,11 +17,11 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/e2e/harness/seaweedfs"
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // awaitOutput repeats a latchkey command until its output matches.

@@ -22,8 +22,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // smallVolume is a cluster whose third node has a volume of its own.

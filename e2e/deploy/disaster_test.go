@@ -15,12 +15,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/e2e/harness/seaweedfs"
 	"github.com/latchkey-db/latchkey/fence"
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // disasterTTL is also the grace period. It is longer than a restore without one.

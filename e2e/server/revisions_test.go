@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/backup/restore"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/backup/restore"
 )
 
 // A sharded cluster at 40,000 lock operations per second must not overtake the clock from which a restore

@@ -16,7 +16,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // The third release restores to 16-digit revisions, in a directory of format 4. Tokens keep growing after

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/store"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // opener opens a backup for one pass.

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
-	"github.com/latchkey-db/latchkey/internal/backup/recovery"
+	"github.com/latchkey-db/latchkey/backup/recovery"
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
 	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 )

@@ -3,8 +3,8 @@ package command
 import (
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/restore"
+	"github.com/latchkey-db/latchkey/backup/restore"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // maxExact is the highest integer up to which a float64 is exact.

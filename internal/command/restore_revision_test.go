@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/restore"
+	"github.com/latchkey-db/latchkey/backup/restore"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 func TestRevisionWarnings(t *testing.T) {

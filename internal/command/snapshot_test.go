@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // saved returns a backup with one lease and two keys, as etcdctl saves it.
@@ -53,7 +53,7 @@ func savedWith(t *testing.T, bump int64) []byte {
 // etcdSnapshot returns what was saved of an etcd 3.6.
 func etcdSnapshot(t *testing.T) []byte {
 	t.Helper()
-	f, err := os.Open("../backup/etcdsnapshot/testdata/etcd-3.6.db.gz")
+	f, err := os.Open("../../backup/etcdsnapshot/testdata/etcd-3.6.db.gz")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/backup/schedule"
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/schedule"
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/backup/restore"
+	"github.com/latchkey-db/latchkey/backup/restore"
 )
 
 const allowEmpty = "--allow-empty-cluster"

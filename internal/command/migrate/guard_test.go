@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/latchkeytest"
 )
 

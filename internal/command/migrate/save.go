@@ -14,10 +14,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
-	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 

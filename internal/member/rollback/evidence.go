@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup/restore"
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/restore"
+	"github.com/latchkey-db/latchkey/backup/store"
 )
 
 const (

@@ -3,7 +3,7 @@ package rollback
 import (
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/store"
 )
 
 // position is where a cluster stands in its history. The revisions come from linearizable reads.

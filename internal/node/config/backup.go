@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // maxBackups bounds each --backup-keep flag, and with it the size of a listing.

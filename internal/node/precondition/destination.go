@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 )
 

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/backup/store"
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member/bootstrap"

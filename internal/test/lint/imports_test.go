@@ -30,10 +30,10 @@ var layers = [][]group{
 	{{"api", "api internal/api"}, {"member", "internal/member"}},
 	{{"lock", "lock"}, {"placement", "placement"}},
 	{{"calls", "internal/peer/remote internal/placement/control"}},
-	{{"router", "router"}, {"restore", "internal/backup/restore internal/backup/recovery"}},
+	{{"router", "router"}, {"restore", "backup/restore backup/recovery"}},
 	{{"views", "internal/contract/leader internal/placement/layout internal/placement/reports internal/placement/vitals internal/admission/tenant"}},
 	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/datadir"}},
-	{{"contract", "internal/contract"}, {"backup", "internal/backup"}},
+	{{"contract", "internal/contract"}, {"backup", "internal/format/backup"}},
 	{{"commit", "internal/format/commit"}, {"map", "internal/placement/planner internal/placement/preference internal/placement/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
 	{{"format", "internal/format internal/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
@@ -86,11 +86,11 @@ var confined = map[string]struct {
 	but []string
 }{
 	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/raft/transport", "internal/test/sim"}}, // sim's transport loses and delays messages
-	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/node", "internal/backup/recovery", "internal/raft/walcheck"}, tests: true},
+	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/node", "backup/recovery", "internal/raft/walcheck"}, tests: true},
 	"go.uber.org/zap":           {packages: []string{"internal/base/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},
-	"go.etcd.io/bbolt":          {packages: []string{"internal/backup/etcdsnapshot"}},
-	"github.com/minio/minio-go": {packages: []string{"internal/backup/store", "e2e/harness/seaweedfs"}, tests: true},
+	"go.etcd.io/bbolt":          {packages: []string{"backup/etcdsnapshot"}},
+	"github.com/minio/minio-go": {packages: []string{"backup/store", "e2e/harness/seaweedfs"}, tests: true},
 	"go.etcd.io/raft":           {},
 	"github.com/hanwen/go-fuse": {packages: []string{"e2e/faults/syncfs"}},
 	"github.com/jackc/pgx":      {packages: []string{"fence/fencepgx", "e2e/fencing", "e2e/fencing/writer"}},

@@ -29,7 +29,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/latchkey-db/latchkey/internal/backup/etcdsnapshot"
+	"github.com/latchkey-db/latchkey/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/internal/command/migrate"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
