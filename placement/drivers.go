@@ -3,9 +3,9 @@ package placement
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
 	"github.com/latchkey-db/latchkey/placement/internal/driver"
 	"github.com/latchkey-db/latchkey/placement/internal/members"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"

@@ -6,7 +6,7 @@ import (
 	"sort"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // Lookups in the shard map. Every request makes several, so they do not allocate.

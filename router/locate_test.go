@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 func routingOf(m shardmap.Map) *routing {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // WideError is ErrSeveralShards with the keys involved. A write returns it if cross-shard transactions are disabled.

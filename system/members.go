@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // memberOp is what is done to a member. The numbers are in the log for ever.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // change applies a change of members and returns what it says.

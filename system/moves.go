@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // A shard has one move at a time. Its leader takes the steps in the Raft group and reports them:

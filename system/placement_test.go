@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 

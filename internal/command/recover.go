@@ -17,7 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/backup/recovery"
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 func recoverCommand(s Streams) *cobra.Command {

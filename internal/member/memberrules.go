@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/system"
 )
 

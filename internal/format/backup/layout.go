@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/shardmap"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 // Layout describes the shards of the cluster that a backup is from.

@@ -252,7 +252,7 @@ var forOperators = map[string]string{
 	"internal/member/bootstrap":  "ErrRefused",
 	"internal/datadir":           "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/startup": "ErrRepairAlone", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/format/backup": "*",
-	"backup/recovery": "*", "backup/restore": "ErrLost", "internal/placement/shardmap": "*",
+	"backup/recovery": "*", "backup/restore": "ErrLost", "internal/format/shardmap": "*",
 }
 
 // sentinels finds errors that other packages meet and that don't begin with the name of
