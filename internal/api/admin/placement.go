@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/placement/preference"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/preference"
 )
 
 // Bounds of the settings.

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
-	"github.com/latchkey-db/latchkey/internal/placement/preference"
+	"github.com/latchkey-db/latchkey/system/preference"
 )
 
 const (

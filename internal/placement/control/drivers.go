@@ -5,8 +5,8 @@ import (
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/planner"
 )
 
 // Driver carries out an operator's requests for shards on any nodes. driver.Driver documents the methods.

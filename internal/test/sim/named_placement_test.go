@@ -16,11 +16,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/planner"
 )
 
 // driven runs a test on a cluster with a factor of 3, placement drivers and a window of one second. The

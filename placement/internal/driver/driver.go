@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
-	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/planner"
 )
 
 // Config describes the node that a Driver runs on.

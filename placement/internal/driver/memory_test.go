@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/planner"
 )
 
 // watched is a cluster with the default settings, in which only node 1 reports. It leads shard 2.

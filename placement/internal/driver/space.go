@@ -7,9 +7,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
-	"github.com/latchkey-db/latchkey/internal/placement/planner"
 	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/system"
+	"github.com/latchkey-db/latchkey/system/planner"
 )
 
 // spaceWarnings names the nodes that lack disk space, and the shards that reject puts as a result.
