@@ -4,12 +4,12 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/placement/internal/driver"
 	"github.com/latchkey-db/latchkey/placement/internal/members"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
 	"github.com/latchkey-db/latchkey/placement/internal/sample"
+	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // startPlacement starts the node's reports on the shards that it leads, and its placement driver.

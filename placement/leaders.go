@@ -3,9 +3,9 @@ package placement
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/leadership"
+	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 func (s *service) newPolicy() *leadership.Policy {

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // Releases 1.0 and 1.1 exchange the disk latency and the epoch in calls, not in reports.

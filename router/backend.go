@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/router/leader"
 )
 
 // Backend returns the router as the server's other layers call it.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/leader"
 )
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.

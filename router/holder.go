@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
-	watchfeed "github.com/latchkey-db/latchkey/internal/peer/feed"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
+	watchfeed "github.com/latchkey-db/latchkey/router/feed"
+	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // view serves a gateway's query at a given revision (remoteView.query): it reads a range, computes a hash or pins a view.

@@ -3,7 +3,7 @@ package router
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

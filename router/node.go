@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // Revision returns the newest revision that this node knows, which is at least any that it has returned to clients. It

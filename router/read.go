@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

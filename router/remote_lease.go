@@ -7,8 +7,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {

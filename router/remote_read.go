@@ -10,9 +10,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // A read whose keys all lie on one remote shard goes to a holder as a whole, which passes the read barrier and reads in

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // Stranded waits for peers in two halves, each of surveySteps short sleeps. Unlike with a deadline, a pause of this

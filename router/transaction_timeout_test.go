@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // WatchGroup manages the watchers of one client stream. A watcher within one shard runs in that shard's store. One that

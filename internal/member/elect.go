@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/member/startup"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 // electLeaders gets leaders elected for the local shards that have none, until stop is called.

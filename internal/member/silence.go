@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // silence measures how long each member has been silent. It counts observations instead of reading the clock, so

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/internal/admission/tenant"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/latchkey-db/latchkey/internal/admission/usage"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 // startUsage starts the service that ranks prefixes and users.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/member/restoration"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
+	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
 

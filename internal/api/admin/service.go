@@ -17,7 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/placement/control"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
 

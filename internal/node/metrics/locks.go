@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/member"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // LeaseExpired passes a shard's lease expiry to the lock metrics.

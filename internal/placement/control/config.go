@@ -8,10 +8,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/internal/placement/vitals"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/router/leader"
 )
 
 // counting has nodes 2 and 3 put keys on the shards of node 1 while disturb runs, and

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/router/layout"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/latchkey-db/latchkey/internal/peer/remote"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 // Raft's timers alone would take at least two election timeouts.

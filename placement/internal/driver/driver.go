@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 	"github.com/latchkey-db/latchkey/system/planner"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 	"github.com/latchkey-db/latchkey/system/planner"
 )

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
 	"github.com/latchkey-db/latchkey/placement/internal/probation"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 const fastSync, slowSync = time.Millisecond, 700 * time.Millisecond

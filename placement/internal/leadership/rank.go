@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 // reason says why a shard may get another leader.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/placement/layout"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/layout"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )

@@ -7,7 +7,7 @@ import (
 	"sort"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 )
 
 const (

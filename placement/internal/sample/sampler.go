@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/placement/reports"
+	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )

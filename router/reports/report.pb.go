@@ -2,7 +2,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: placement/reports/report.proto
+// source: router/reports/report.proto
 
 package reports
 
@@ -51,7 +51,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_placement_reports_report_proto_msgTypes[0]
+	mi := &file_router_reports_report_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -63,7 +63,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_reports_report_proto_msgTypes[0]
+	mi := &file_router_reports_report_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -76,7 +76,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_placement_reports_report_proto_rawDescGZIP(), []int{0}
+	return file_router_reports_report_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Report) GetNode() uint64 {
@@ -179,7 +179,7 @@ type ShardReport struct {
 
 func (x *ShardReport) Reset() {
 	*x = ShardReport{}
-	mi := &file_placement_reports_report_proto_msgTypes[1]
+	mi := &file_router_reports_report_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +191,7 @@ func (x *ShardReport) String() string {
 func (*ShardReport) ProtoMessage() {}
 
 func (x *ShardReport) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_reports_report_proto_msgTypes[1]
+	mi := &file_router_reports_report_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -204,7 +204,7 @@ func (x *ShardReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardReport.ProtoReflect.Descriptor instead.
 func (*ShardReport) Descriptor() ([]byte, []int) {
-	return file_placement_reports_report_proto_rawDescGZIP(), []int{1}
+	return file_router_reports_report_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ShardReport) GetId() uint64 {
@@ -317,7 +317,7 @@ type FollowerReport struct {
 
 func (x *FollowerReport) Reset() {
 	*x = FollowerReport{}
-	mi := &file_placement_reports_report_proto_msgTypes[2]
+	mi := &file_router_reports_report_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -329,7 +329,7 @@ func (x *FollowerReport) String() string {
 func (*FollowerReport) ProtoMessage() {}
 
 func (x *FollowerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_reports_report_proto_msgTypes[2]
+	mi := &file_router_reports_report_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -342,7 +342,7 @@ func (x *FollowerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowerReport.ProtoReflect.Descriptor instead.
 func (*FollowerReport) Descriptor() ([]byte, []int) {
-	return file_placement_reports_report_proto_rawDescGZIP(), []int{2}
+	return file_router_reports_report_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *FollowerReport) GetNode() uint64 {
@@ -380,7 +380,7 @@ type AdviceReport struct {
 
 func (x *AdviceReport) Reset() {
 	*x = AdviceReport{}
-	mi := &file_placement_reports_report_proto_msgTypes[3]
+	mi := &file_router_reports_report_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +392,7 @@ func (x *AdviceReport) String() string {
 func (*AdviceReport) ProtoMessage() {}
 
 func (x *AdviceReport) ProtoReflect() protoreflect.Message {
-	mi := &file_placement_reports_report_proto_msgTypes[3]
+	mi := &file_router_reports_report_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +405,7 @@ func (x *AdviceReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdviceReport.ProtoReflect.Descriptor instead.
 func (*AdviceReport) Descriptor() ([]byte, []int) {
-	return file_placement_reports_report_proto_rawDescGZIP(), []int{3}
+	return file_router_reports_report_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AdviceReport) GetKey() []byte {
@@ -443,11 +443,11 @@ func (x *AdviceReport) GetSizeKey() []byte {
 	return nil
 }
 
-var File_placement_reports_report_proto protoreflect.FileDescriptor
+var File_router_reports_report_proto protoreflect.FileDescriptor
 
-const file_placement_reports_report_proto_rawDesc = "" +
+const file_router_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1eplacement/reports/report.proto\x12\x19latchkey.internal.reports\"\xe3\x02\n" +
+	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\xe3\x02\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
@@ -490,28 +490,28 @@ const file_placement_reports_report_proto_rawDesc = "" +
 	"\x03hot\x18\x02 \x01(\fR\x03hot\x12\x1e\n" +
 	"\vhot_is_lock\x18\x03 \x01(\bR\thotIsLock\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\tR\bobstacle\x12\x19\n" +
-	"\bsize_key\x18\x05 \x01(\fR\asizeKeyB<Z:github.com/latchkey-db/latchkey/internal/placement/reportsb\x06proto3"
+	"\bsize_key\x18\x05 \x01(\fR\asizeKeyB0Z.github.com/latchkey-db/latchkey/router/reportsb\x06proto3"
 
 var (
-	file_placement_reports_report_proto_rawDescOnce sync.Once
-	file_placement_reports_report_proto_rawDescData []byte
+	file_router_reports_report_proto_rawDescOnce sync.Once
+	file_router_reports_report_proto_rawDescData []byte
 )
 
-func file_placement_reports_report_proto_rawDescGZIP() []byte {
-	file_placement_reports_report_proto_rawDescOnce.Do(func() {
-		file_placement_reports_report_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_placement_reports_report_proto_rawDesc), len(file_placement_reports_report_proto_rawDesc)))
+func file_router_reports_report_proto_rawDescGZIP() []byte {
+	file_router_reports_report_proto_rawDescOnce.Do(func() {
+		file_router_reports_report_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_router_reports_report_proto_rawDesc), len(file_router_reports_report_proto_rawDesc)))
 	})
-	return file_placement_reports_report_proto_rawDescData
+	return file_router_reports_report_proto_rawDescData
 }
 
-var file_placement_reports_report_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
-var file_placement_reports_report_proto_goTypes = []any{
+var file_router_reports_report_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_router_reports_report_proto_goTypes = []any{
 	(*Report)(nil),         // 0: latchkey.internal.reports.Report
 	(*ShardReport)(nil),    // 1: latchkey.internal.reports.ShardReport
 	(*FollowerReport)(nil), // 2: latchkey.internal.reports.FollowerReport
 	(*AdviceReport)(nil),   // 3: latchkey.internal.reports.AdviceReport
 }
-var file_placement_reports_report_proto_depIdxs = []int32{
+var file_router_reports_report_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.reports.Report.shards:type_name -> latchkey.internal.reports.ShardReport
 	2, // 1: latchkey.internal.reports.ShardReport.followers:type_name -> latchkey.internal.reports.FollowerReport
 	3, // 2: latchkey.internal.reports.ShardReport.advice:type_name -> latchkey.internal.reports.AdviceReport
@@ -522,26 +522,26 @@ var file_placement_reports_report_proto_depIdxs = []int32{
 	0, // [0:3] is the sub-list for field type_name
 }
 
-func init() { file_placement_reports_report_proto_init() }
-func file_placement_reports_report_proto_init() {
-	if File_placement_reports_report_proto != nil {
+func init() { file_router_reports_report_proto_init() }
+func file_router_reports_report_proto_init() {
+	if File_router_reports_report_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_placement_reports_report_proto_rawDesc), len(file_placement_reports_report_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_router_reports_report_proto_rawDesc), len(file_router_reports_report_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_placement_reports_report_proto_goTypes,
-		DependencyIndexes: file_placement_reports_report_proto_depIdxs,
-		MessageInfos:      file_placement_reports_report_proto_msgTypes,
+		GoTypes:           file_router_reports_report_proto_goTypes,
+		DependencyIndexes: file_router_reports_report_proto_depIdxs,
+		MessageInfos:      file_router_reports_report_proto_msgTypes,
 	}.Build()
-	File_placement_reports_report_proto = out.File
-	file_placement_reports_report_proto_goTypes = nil
-	file_placement_reports_report_proto_depIdxs = nil
+	File_router_reports_report_proto = out.File
+	file_router_reports_report_proto_goTypes = nil
+	file_router_reports_report_proto_depIdxs = nil
 }

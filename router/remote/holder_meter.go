@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // unreservedBytes is the room that a gateway offers without a reservation, so that most calls take one round trip.

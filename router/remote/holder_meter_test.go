@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
+	"github.com/latchkey-db/latchkey/router/holder"
 )
 
 // shortOnce is a holder that asks for room for size bytes, and then succeeds.

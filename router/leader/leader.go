@@ -11,9 +11,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
-	"github.com/latchkey-db/latchkey/internal/peer/holder"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/shard"
 )
 

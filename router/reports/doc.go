@@ -4,4 +4,4 @@
 // Reports are hints. They may be late or lost, and no guarantee rests on them.
 package reports
 
-//go:generate go run -C ../../../tools ./protogen ../internal placement/reports/report.proto
+//go:generate go run -C ../../tools ./protogen .. router/reports/report.proto

@@ -5,4 +5,4 @@
 // docs/design/remote-shards.md.
 package holder
 
-//go:generate go run -C ../../../tools ./protogen ../internal peer/holder/holder.proto
+//go:generate go run -C ../../tools ./protogen .. router/holder/holder.proto

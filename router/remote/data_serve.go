@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract/leader"
 	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
