@@ -5,8 +5,8 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/placement"
+	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 func (m *Member) newPlacement() control.Service {

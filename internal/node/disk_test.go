@@ -14,7 +14,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 // A single node rejects only the calls that need space, and resumes without an operator. Its small store needs only the

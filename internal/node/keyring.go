@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/member/keyring"
 	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/node/identity"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 // openKeyring decides which secrets the node accepts from its peers.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 // maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.

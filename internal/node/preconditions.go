@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/node/metrics"
 	"github.com/latchkey-db/latchkey/internal/node/precondition"
 	"github.com/latchkey-db/latchkey/internal/node/startup"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 const (

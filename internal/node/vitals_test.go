@@ -5,7 +5,7 @@ package node
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 func TestNodeExportsEveryVital(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/backup/store"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 const (

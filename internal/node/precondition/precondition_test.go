@@ -18,7 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/system"
 )
 

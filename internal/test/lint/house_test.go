@@ -247,10 +247,10 @@ func statusErrors(s *source) []string {
 var forOperators = map[string]string{
 	"internal/api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
 
-	"internal/placement/control": "*",
-	"system/planner":             "ErrUnsafe",
-	"internal/member/bootstrap":  "ErrRefused",
-	"internal/datadir":           "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/startup": "ErrRepairAlone", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
+	"placement/control":         "*",
+	"system/planner":            "ErrUnsafe",
+	"internal/member/bootstrap": "ErrRefused",
+	"internal/datadir":          "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/startup": "ErrRepairAlone", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/format/backup": "*",
 	"backup/recovery": "*", "backup/restore": "ErrLost", "internal/format/shardmap": "*",
 }

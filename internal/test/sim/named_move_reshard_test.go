@@ -11,7 +11,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
-	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 // Only a holder reshards, targets are born on the sources' nodes, and a merge needs its sources together.

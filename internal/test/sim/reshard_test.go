@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 

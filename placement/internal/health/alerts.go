@@ -9,7 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 // The thresholds of deploy/prometheus/alerts.yaml. Prometheus extrapolates an increase, so its "> 3" matches three events.

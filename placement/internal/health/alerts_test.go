@@ -10,7 +10,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -3,7 +3,7 @@ package health
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 func TestMissingFiguresDifferFromZero(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/placement/vitals"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 func TestCheckWithFullDisks(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/control"
+	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 

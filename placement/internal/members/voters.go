@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/placement/control"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/placement/internal/probation"
 	"github.com/latchkey-db/latchkey/system"
 )
