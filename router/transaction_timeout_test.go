@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // unreliablePrimary is a shard whose first decision commits, but whose response to it is late or lost.

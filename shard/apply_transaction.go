@@ -3,16 +3,16 @@ package shard
 import (
 	"errors"
 
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // ErrAborted is returned for a step of a cross-shard transaction attempt that has ended or can no longer commit.
 var ErrAborted = errors.New("shard: the transaction is aborted")
 
-// A cross-shard transaction (internal/format/commit) takes the revision of the command that commits it on its primary
+// A cross-shard transaction (shard/commit) takes the revision of the command that commits it on its primary
 // shard. Each shard's log has these invariants:
 //
 //   - A Prepare applies before the transaction's revision is requested, and Promise treats it as a write of its keys.

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // lockAges tracks when each prepared transaction took its key locks on this replica. It is only for monitoring. Ages

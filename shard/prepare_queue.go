@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/format/commit"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // prepareQueue holds a leader's Prepares that have neither applied nor failed. Conflicting Prepares are proposed one at

@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 const (

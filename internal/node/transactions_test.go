@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // Metrics show transactions over several shards that hold keys, and how long the oldest has, on

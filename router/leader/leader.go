@@ -10,11 +10,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
 // Leader has the calls that only the leader of a data shard can serve. shard.Data describes them.

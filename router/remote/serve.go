@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/deadlock"
-	"github.com/latchkey-db/latchkey/internal/format/commit"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
+	"github.com/latchkey-db/latchkey/shard/commit"
 	"github.com/latchkey-db/latchkey/system"
 )
 

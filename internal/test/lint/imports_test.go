@@ -34,7 +34,7 @@ var layers = [][]group{
 	{{"views", "router/leader router/layout router/reports placement/vitals internal/admission/tenant"}},
 	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/datadir"}},
 	{{"contract", "internal/contract"}, {"backup", "internal/format/backup"}},
-	{{"commit", "internal/format/commit"}, {"map", "system/planner system/preference internal/format/shardmap"}},
+	{{"commit", "shard/commit"}, {"map", "system/planner system/preference internal/format/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
 	{{"format", "internal/format internal/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
 	{{"protocol", "api/latchkey internal/format/queue internal/format/leaderhint"}, {"fence", "fence"}},
