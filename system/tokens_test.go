@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/admission/logins"
+	"github.com/latchkey-db/latchkey/auth/logins"
 )
 
 func TestStoredTokensStayRevoked(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/admission/logins"
+	"github.com/latchkey-db/latchkey/auth/logins"
 )
 
 // Tokens returns Config.Tokens. Simple tokens are extended by those that the system shard stores.

@@ -27,7 +27,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admission/logins"
+	"github.com/latchkey-db/latchkey/auth/logins"
 )
 
 const (
