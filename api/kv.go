@@ -8,10 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 // kvService is etcd's KV service over a Store.

@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/callmux"
 	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/lock"
 )
 

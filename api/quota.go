@@ -10,11 +10,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
 )
 
 // DefaultQuotaBytes is the default storage quota, the same as etcd's.

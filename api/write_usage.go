@@ -3,10 +3,10 @@ package api
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 // attribution records the writes of one user. A write that changes nothing is still load, so it counts once, without bytes.

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/admin"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 const usageHelp = `.

@@ -3,7 +3,7 @@ package member
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/shard"
 )

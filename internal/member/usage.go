@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 	"github.com/latchkey-db/latchkey/router/remote"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 // Each shard has one replica, so two of the three gateways scan it remotely.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
 )
 
 // quotas implements latchkey.v1.Quotas.

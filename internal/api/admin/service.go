@@ -11,11 +11,11 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/admission/tenant"
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"

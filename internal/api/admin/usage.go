@@ -9,8 +9,8 @@ import (
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 const (

@@ -31,7 +31,7 @@ var layers = [][]group{
 	{{"lock", "lock"}, {"placement", "placement"}},
 	{{"calls", "router/remote placement/control"}},
 	{{"router", "router"}, {"restore", "backup/restore backup/recovery"}},
-	{{"views", "router/leader router/layout router/reports placement/vitals internal/admission/tenant"}},
+	{{"views", "router/leader router/layout router/reports placement/vitals keyspace/tenant"}},
 	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/datadir"}},
 	{{"contract", "internal/contract"}, {"backup", "internal/format/backup"}},
 	{{"commit", "shard/commit"}, {"map", "system/planner system/preference internal/format/shardmap"}},

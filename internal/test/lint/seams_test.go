@@ -23,7 +23,7 @@ var contextReaders = []string{
 	"auth/identity.go", "api/login.go",
 	// The accounts that pay for the call.
 	"api/call.go", "internal/admission/budget/client.go", "internal/admission/budget/meter.go",
-	"internal/admission/delivery/stream.go", "internal/admission/tenant/batch.go",
+	"internal/admission/delivery/stream.go", "keyspace/tenant/batch.go",
 	// The connection, which gRPC, net/http and cobra pass to a handler only in its context.
 	"api/exchange.go", "api/watch_relay.go", "internal/api/clientconn/conn.go", "internal/api/clientconn/sniff.go",
 	"internal/api/callmux/call.go", "internal/command/diagnose.go",

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/admission/usage"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 
 func TestUsageThroughANodeWithAFullDisk(t *testing.T) {
