@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
+	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
-	"github.com/latchkey-db/latchkey/internal/api/clientconn"
+	"github.com/latchkey-db/latchkey/api/clientconn"
 )
 
 // forwardedFor is the metadata whose last element is the address of an HTTP client. The gateway sets it too.

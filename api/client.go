@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
+	"github.com/latchkey-db/latchkey/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 )
 
 // clientOf returns the client that a call is charged to. It never waits, and it authorizes nothing.

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/latchkey-db/latchkey/api"
-	"github.com/latchkey-db/latchkey/internal/api/admin"
+	"github.com/latchkey-db/latchkey/api/admin"
 	"github.com/latchkey-db/latchkey/latchkeytest"
 )
 

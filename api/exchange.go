@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/api/clientconn"
+	"github.com/latchkey-db/latchkey/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/api/clientconn"
-	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
-	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/api/lockhttp"
+	"github.com/latchkey-db/latchkey/api/mount"
 )
 
 // Route is an HTTP route. Request is the zero value of its body, or nil.

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/lock"
 )
 

@@ -12,9 +12,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"github.com/latchkey-db/latchkey/api/apierr"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/api/lockhttp"
+	"github.com/latchkey-db/latchkey/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lock"
 )

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/latchkey-db/latchkey/internal/api/validate"
+	"github.com/latchkey-db/latchkey/api/validate"
 	"github.com/latchkey-db/latchkey/internal/contract"
 )
 

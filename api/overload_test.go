@@ -24,9 +24,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/latchkey-db/latchkey/api/clientconn"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/api/clientconn"
 )
 
 // Package clientconn evicts a connection no earlier than minIdle after its last call. It finds a stall after maxQuietChecks.

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
 )
 
 // checkPermit ends the watches that an auth change has forbidden. It must be called after events or a progress

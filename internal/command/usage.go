@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/api/admin"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/admin"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 

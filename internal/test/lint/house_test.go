@@ -227,7 +227,7 @@ func wallClocks(s *source) []string {
 }
 
 // statusFile alone makes gRPC status errors.
-const statusFile = "internal/api/apierr/errors.go"
+const statusFile = "api/apierr/errors.go"
 
 var statusNames = map[string]bool{
 	"New": true, "Newf": true, "Error": true, "Errorf": true, "ErrorProto": true, "FromProto": true,
@@ -236,7 +236,7 @@ var statusNames = map[string]bool{
 // statusErrors finds gRPC status errors made elsewhere than in statusFile or its counterpart in the admin API. fencegrpc is for
 // the servers of others, and callstream decodes a server's errors.
 func statusErrors(s *source) []string {
-	if s.test() || s.name == statusFile || s.name == "internal/api/admin/errors.go" || s.folder() == "fence/fencegrpc" || s.folder() == "internal/client/callstream" {
+	if s.test() || s.name == statusFile || s.name == "api/admin/errors.go" || s.folder() == "fence/fencegrpc" || s.folder() == "internal/client/callstream" {
 		return nil
 	}
 	return uses(s, "google.golang.org/grpc/status", statusNames, "makes a gRPC status with status.")
@@ -245,7 +245,7 @@ func statusErrors(s *source) []string {
 // forOperators lists, by package, the exported errors that end a node, keep it from
 // starting or tell of a backup: the operator reads them as they are.
 var forOperators = map[string]string{
-	"internal/api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
+	"api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
 
 	"placement/control":         "*",
 	"system/planner":            "ErrUnsafe",
@@ -399,7 +399,7 @@ func TestRulesFindFaults(t *testing.T) {
 		{"shard/a.go", "package shard\nimport \"time\"\nvar x = time.Now().UnixNano()\n", "shard/a.go:3 needs the time of day with UnixNano"},
 		{"shard/a.go", "package shard\nimport \"time\"\nvar x = time.Unix(1, 0)\n", "shard/a.go:3 needs the time of day with time.Unix"},
 		{"auth/signed.go", "package auth\nimport \"time\"\nvar x = time.Now().Unix()\n", ""},
-		{"internal/api/apierr/errors.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.New(1, \"\")\n", ""},
+		{"api/apierr/errors.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.New(1, \"\")\n", ""},
 		{
 			"api/kv.go", "package api\nimport \"google.golang.org/grpc/status\"\nvar x = status.Errorf\n",
 			"api/kv.go:3 makes a gRPC status with status.Errorf",

@@ -25,8 +25,8 @@ var contextReaders = []string{
 	"api/call.go", "internal/admission/budget/client.go", "internal/admission/budget/meter.go",
 	"internal/admission/delivery/stream.go", "keyspace/tenant/batch.go",
 	// The connection, which gRPC, net/http and cobra pass to a handler only in its context.
-	"api/exchange.go", "api/watch_relay.go", "internal/api/clientconn/conn.go", "internal/api/clientconn/sniff.go",
-	"internal/api/callmux/call.go", "internal/command/diagnose.go",
+	"api/exchange.go", "api/watch_relay.go", "api/clientconn/conn.go", "api/clientconn/sniff.go",
+	"api/callmux/call.go", "internal/command/diagnose.go",
 	// The application's own values.
 	"client/block.go",
 }

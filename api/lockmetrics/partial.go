@@ -1,6 +1,6 @@
 package lockmetrics
 
-//go:generate go run -C ../../../tools ./protogen ../internal api/lockmetrics/batch.proto
+//go:generate go run -C ../../tools ./protogen .. api/lockmetrics/batch.proto
 
 import (
 	"fmt"

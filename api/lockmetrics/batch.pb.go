@@ -213,7 +213,7 @@ const file_api_lockmetrics_batch_proto_rawDesc = "" +
 	"\x03age\x18\x04 \x01(\x03R\x03age\"0\n" +
 	"\x06Expiry\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x10\n" +
-	"\x03age\x18\x02 \x01(\x03R\x03ageB:Z8github.com/latchkey-db/latchkey/internal/api/lockmetricsb\x06proto3"
+	"\x03age\x18\x02 \x01(\x03R\x03ageB1Z/github.com/latchkey-db/latchkey/api/lockmetricsb\x06proto3"
 
 var (
 	file_api_lockmetrics_batch_proto_rawDescOnce sync.Once

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/api/mount"
 )
 
 // Quotas is the JSON form of a list of quotas, shared by the HTTP API and the command line.

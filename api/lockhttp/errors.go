@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/latchkey-db/latchkey/internal/api/apierr"
+	"github.com/latchkey-db/latchkey/api/apierr"
 )
 
 // writeError sends an error response.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/api/mount"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
 )
 

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/mount"
+	"github.com/latchkey-db/latchkey/api/mount"
 )
 
 type splitJSON struct {

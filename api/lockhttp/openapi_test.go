@@ -9,8 +9,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/latchkey-db/latchkey/api/admin"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/api/admin"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
 
@@ -66,7 +66,7 @@ type schema struct {
 // The OpenAPI file has what the handlers serve, no more and no less: paths, methods, parameters, and
 // the fields of bodies with their types.
 func TestOpenAPI(t *testing.T) {
-	text, err := os.ReadFile("../../../api/openapi/locks.yaml")
+	text, err := os.ReadFile("../openapi/locks.yaml")
 	check(t, err)
 	var d document
 	check(t, yaml.Unmarshal(text, &d))

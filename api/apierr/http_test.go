@@ -31,7 +31,7 @@ func TestErrorCodesOfLowerLayers(t *testing.T) {
 }
 
 func TestErrorCodesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/lock-api.md")
+	page, err := os.ReadFile("../../docs/reference/lock-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
