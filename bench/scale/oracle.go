@@ -12,9 +12,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/node"
-	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/node"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 // saturating is a number of requests in flight that keeps the oracle busy.

@@ -8,8 +8,8 @@ import (
 	"os/user"
 
 	"github.com/latchkey-db/latchkey/internal/base/redact"
-	"github.com/latchkey-db/latchkey/internal/node"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/node"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 // validate prints the findings of --validate, and returns the exit code of a start that would fail, or 0.

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/node"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/node"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 func must(t *testing.T, err error) {

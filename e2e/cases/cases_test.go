@@ -50,7 +50,7 @@ func TestCasesTable(t *testing.T) {
 	row := regexp.MustCompile(`(?m)^\| ([A-Z]\d\d) \| ([^|]+) \| ([^|]+) \| ([^|]+) \|$`)
 	endToEnd := regexp.MustCompile("`e2e/[a-z]+\\.Test")
 	// Tests of whole nodes in one process run with several layouts where that matters.
-	whole := regexp.MustCompile("`(e2e/[a-z]+|internal/node)\\.Test")
+	whole := regexp.MustCompile("`(e2e/[a-z]+|node)\\.Test")
 	named := regexp.MustCompile("`([a-z0-9/]+)\\.(Test\\w+)`")
 	tests := make(map[string]map[string]bool)
 	seen := make(map[string]bool)

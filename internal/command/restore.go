@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
-	"github.com/latchkey-db/latchkey/internal/node"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/node"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 // nodeFlags are those of the node that decide who it is, with what restore says of them. The

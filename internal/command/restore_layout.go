@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/node/config"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 func TestSplitsSpreadOrdinaryNames(t *testing.T) {

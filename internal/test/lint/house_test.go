@@ -184,7 +184,7 @@ func clocks(s *source) []string {
 
 // wallFiles may read the time of day: for the first revision after a restore, the expiry of signed
 // tokens and certificates, the age of backups and restores, the times shown to lock holders, and cron ticks.
-var wallFiles = []string{"backup/restore/clock.go", "auth/signed.go", "lock/expiry.go", "client/line.go", "internal/node/ports/expiry.go", "internal/node/metrics/expiry.go", "internal/datadir/restored.go", "placement/internal/health/expiry.go", "backup/store/catalog.go", "adapters/gocronlock/schedule.go"}
+var wallFiles = []string{"backup/restore/clock.go", "auth/signed.go", "lock/expiry.go", "client/line.go", "node/ports/expiry.go", "node/metrics/expiry.go", "internal/datadir/restored.go", "placement/internal/health/expiry.go", "backup/store/catalog.go", "adapters/gocronlock/schedule.go"}
 
 // wallNames are methods of time.Time whose results hold no monotonic reading, wallMakers
 // functions of package time that return such times.
@@ -247,10 +247,10 @@ func statusErrors(s *source) []string {
 var forOperators = map[string]string{
 	"api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
 
-	"placement/control":         "*",
-	"system/planner":            "ErrUnsafe",
-	"internal/member/bootstrap": "ErrRefused",
-	"internal/datadir":          "*", "internal/node": "*", "internal/node/ports": "ErrListen", "internal/node/startup": "ErrRepairAlone", "internal/node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
+	"placement/control": "*",
+	"system/planner":    "ErrUnsafe",
+	"node/bootstrap":    "ErrRefused",
+	"internal/datadir":  "*", "node": "*", "node/ports": "ErrListen", "node/startup": "ErrRepairAlone", "node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/format/backup": "*",
 	"backup/recovery": "*", "backup/restore": "ErrLost", "internal/format/shardmap": "*",
 }

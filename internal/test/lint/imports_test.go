@@ -26,13 +26,13 @@ type group struct {
 var layers = [][]group{
 	{{"tests", "bench e2e internal/test latchkeytest"}},
 	{{"command", "cmd internal/command"}, {"examples", "examples"}},
-	{{"node", "internal/node"}},
-	{{"api", "api internal/api"}, {"member", "internal/member"}},
+	{{"node", "node"}},
+	{{"api", "api internal/api"}, {"member", "node/member"}},
 	{{"lock", "lock"}, {"placement", "placement"}},
 	{{"calls", "router/remote placement/control"}},
 	{{"router", "router"}, {"restore", "backup/restore backup/recovery"}},
 	{{"views", "router/leader router/layout router/reports placement/vitals keyspace/tenant"}},
-	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "internal/node/config internal/datadir"}},
+	{{"shard", "shard"}, {"system", "system"}, {"peer", "internal/peer"}, {"settings", "node/config internal/datadir"}},
 	{{"contract", "internal/contract"}, {"backup", "internal/format/backup"}},
 	{{"commit", "shard/commit"}, {"map", "system/planner system/preference internal/format/shardmap"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"raft", "internal/raft"}, {"auth", "auth"}},
@@ -86,7 +86,7 @@ var confined = map[string]struct {
 	but []string
 }{
 	"github.com/lni/dragonboat": {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/raft/transport", "internal/test/sim"}}, // sim's transport loses and delays messages
-	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "internal/node", "backup/recovery", "internal/raft/walcheck"}, tests: true},
+	"github.com/lni/vfs":        {packages: []string{"internal/raft", "internal/raft/raftlog", "node", "backup/recovery", "internal/raft/walcheck"}, tests: true},
 	"go.uber.org/zap":           {packages: []string{"internal/base/etcdlog"}, tests: true},
 	"go.etcd.io/etcd/server":    {tests: true, but: slices.Collect(maps.Keys(serverParts))},
 	"go.etcd.io/bbolt":          {packages: []string{"backup/etcdsnapshot"}},

@@ -15,10 +15,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/latchkey-db/latchkey/internal/node"
-	"github.com/latchkey-db/latchkey/internal/node/config"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/internal/test/releases"
+	"github.com/latchkey-db/latchkey/node"
+	"github.com/latchkey-db/latchkey/node/config"
 )
 
 func check(t *testing.T, err error) {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/member"
-	"github.com/latchkey-db/latchkey/internal/member/bootstrap"
 	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/node/bootstrap"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -12,8 +12,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/node/member"
 )
 
 // monitorPause lies between two looks at the members of all shards. There is one after each step, too.

@@ -11,8 +11,8 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
-	"github.com/latchkey-db/latchkey/internal/member"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
 )
 

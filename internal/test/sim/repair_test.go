@@ -17,9 +17,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
-	"github.com/latchkey-db/latchkey/internal/member/repair"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/node/repair"
 	"github.com/latchkey-db/latchkey/system"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
-	"github.com/latchkey-db/latchkey/internal/member/keyring"
+	"github.com/latchkey-db/latchkey/node/keyring"
 )
 
 const firstToken = "first"

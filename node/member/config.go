@@ -1,0 +1,125 @@
+package member
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/node/keyring"
+	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement/vitals"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// SilentElections is how many election timeouts a peer may be silent before its streams and their calls are
+// abandoned. With the default flags that is etcd's five seconds. Failover does not wait for it.
+const SilentElections = 5
+
+// Config describes a member. Fields without a stated default are required.
+type Config struct {
+	// Identity returns that of the data directory, which may change until Open.
+	Identity func() datadir.Identity
+	// Keyring has the secrets that the member accepts from its peers.
+	Keyring *keyring.Ring
+	// Name, ClientURLs and Zone are announced to the cluster. PeerURLs apply if the identity lists no nodes.
+	Name, Zone           string
+	ClientURLs, PeerURLs []string
+
+	// Storage has the state store, file systems, log sizes and observers of both Raft hosts. The member fills in
+	// their identities, timing and transport. RaftDir returns a host's directory.
+	Storage raft.HostConfig
+	RaftDir func(host string) string
+	// Resolved must be deleted together with the state store.
+	Resolved ResolvedFile
+	// CheckSpace returns an error if a reshard's copy of that size does not fit on the disk.
+	CheckSpace func(bytes uint64) error
+	// Space returns the level of the free disk space.
+	Space func() diskspace.Level
+	// Vitals is control.Config.Vitals.
+	Vitals func(context.Context) vitals.Report
+	// Defragment is router.Config.Compactor.
+	Defragment func(context.Context) error
+
+	// Tick is Raft's unit of time. Heartbeat and Election are rounded down to multiples of it.
+	Tick, Heartbeat, Election time.Duration
+	// Timeout bounds a request.
+	Timeout time.Duration
+	// ReshardSpacing is reshard.Config.Spacing.
+	ReshardSpacing time.Duration
+
+	// Splits, Factor and FirstRevision apply if this member creates the cluster. See system.Config.
+	Splits        [][]byte
+	Factor        int
+	FirstRevision func() int64
+	// PreferredLeaders is the leader preference for a cluster that has never had one.
+	PreferredLeaders string
+	// RollbackChecked is that of remote.Server. It is not called before Answer.
+	RollbackChecked func() bool
+	// WideWrites allows cross-shard transactions.
+	WideWrites bool
+	// HoldVersion is system.Config.HoldVersion.
+	HoldVersion bool
+
+	// Autopilot allows membership changes without an operator.
+	Autopilot Autopilot
+
+	// Limits are the sizes of the node's budgets. Zero fields get defaults.
+	Limits budget.Limits
+
+	// Tokens, if not nil, issues and verifies auth tokens. TokenTTL is the TTL of stored tokens; 0 for the default.
+	Tokens   auth.Tokens
+	TokenTTL time.Duration
+	// Observer, if not nil, observes the data replicas.
+	Observer contract.Observer
+	// Suspect, if not nil, is router.Config.Suspect.
+	Suspect func() bool
+	// Fail receives an error after which the member must stop. It must end the context of the start, and not block.
+	Fail func(error)
+	Log  *slog.Logger
+
+	Hooks Hooks
+}
+
+// Hooks let a simulation observe and script a member. The server sets none.
+type Hooks struct {
+	// ManualLeaders turns off leader balancing, fast failover and routing around slow replicas. ManualPlacement turns off the
+	// placement driver.
+	ManualLeaders, ManualPlacement bool
+	// DirectLinks turns off the relay.
+	DirectLinks bool
+	// Oracle, Replicas, Group and Sweep wrap the oracle client, the router's layouts, a group whose members are
+	// changed, and the adoption of a compaction.
+	Oracle   func(Oracle) Oracle
+	Replicas func(router.Replicas) router.Replicas
+	Group    func(control.Group) control.Group
+	Sweep    func(Sweep) Sweep
+	// Reschedule wraps control.Config.Reschedule.
+	Reschedule func(func()) func()
+	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
+	Frame func(frame []byte) []byte
+	// ReshardStep is reshard.Config.Stall.
+	ReshardStep func(ctx context.Context, at string)
+}
+
+// Oracle is the client of the revision oracle.
+type Oracle interface {
+	raft.Oracle
+	router.Order
+}
+
+// Sweep applies a compaction to the local shards.
+type Sweep func(ctx context.Context, rev int64) error
+
+// hooked returns v, wrapped by hook unless that is nil.
+func hooked[T any](hook func(T) T, v T) T {
+	if hook == nil {
+		return v
+	}
+	return hook(v)
+}

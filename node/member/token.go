@@ -1,0 +1,23 @@
+package member
+
+import (
+	"context"
+
+	"github.com/latchkey-db/latchkey/node/keyring"
+	"github.com/latchkey-db/latchkey/router/remote"
+)
+
+// changeToken returns when the member has no unfinished change of the cluster token, or ctx ends.
+func (m *Member) changeToken(ctx context.Context) {
+	m.c.Keyring.Run(ctx, keyring.Cluster{
+		Ready: func() bool { return m.Cluster.State().ChangesToken() },
+		Members: func(ctx context.Context) ([]uint64, error) {
+			_, err := m.Cluster.Members(ctx, true)
+			return m.Roster.Nodes(), err
+		},
+		Attest: func(ctx context.Context, node uint64, nonce []byte) ([]byte, error) {
+			return remote.Attest(ctx, m.Network, node, nonce)
+		},
+		Name: m.Roster.Name, Interval: m.c.Election, Timeout: m.c.Timeout,
+	})
+}

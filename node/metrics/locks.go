@@ -1,0 +1,49 @@
+package metrics
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/periodic"
+	"github.com/latchkey-db/latchkey/node/member"
+	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/reports"
+)
+
+// LeaseExpired passes a shard's lease expiry to the lock metrics.
+func (m *Metrics) LeaseExpired(id int64, shared bool) { m.Locks.LeaseExpired(id, shared) }
+
+// KeyDetached passes the removal of a leased key to the lock metrics.
+func (m *Metrics) KeyDetached(id int64, key []byte, rev int64) { m.Locks.KeyDetached(id, key, rev) }
+
+// ShareLocks passes holds and expiries to other nodes while nodes may lack replicas, until ctx ends.
+func (m *Metrics) ShareLocks(ctx context.Context, of *member.Member) {
+	measurer := func(key string) uint64 { return lockMeasurer(of, key) }
+	periodic.Run(ctx, reports.Interval, func() {
+		state := of.Cluster.State()
+		if !state.Partial() && !of.Board.Shortage() {
+			return
+		}
+		ctx, cancel := context.WithTimeout(ctx, reports.Interval)
+		defer cancel()
+		others := slices.DeleteFunc(slices.Collect(maps.Keys(state.Nodes)), func(node uint64) bool { return node == of.Roster.Self() })
+		var sending sync.WaitGroup
+		for node, batch := range m.Locks.Flush(others, measurer) {
+			sending.Go(func() { _ = remote.SendLockMetrics(ctx, of.Network, node, batch) }) // a lost batch only lowers the counts
+		}
+		sending.Wait()
+	})
+}
+
+// lockMeasurer returns the node that leads a key's shard, or 0 if this node has a replica of it.
+func lockMeasurer(of *member.Member, key string) uint64 {
+	layout := of.Replicas.Layout()
+	id := layout.State.Map.Owner(keys.Position([]byte(key)))
+	if report, _ := of.Board.Shard(id); layout.Shards[id] == nil && report.Node != of.Roster.Self() {
+		return report.Node
+	}
+	return 0
+}

@@ -1,0 +1,52 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/node/ports"
+)
+
+// ErrListen is returned if a port cannot be opened, usually because another process has it.
+var ErrListen = ports.ErrListen
+
+// openTLS loads the certificates for clients if a listener needs them.
+func (n *Node) openTLS(o *Options) error {
+	if !slices.ContainsFunc(n.listeners, func(l ports.Listener) bool { return l.Secure }) {
+		return nil
+	}
+	secure, err := ports.LoadClientTLS(o.Config, o.Log)
+	if err != nil {
+		return err
+	}
+	n.tls = secure.Serving
+	n.metrics.ClientExpiry.Follow(secure.Expires)
+	return nil
+}
+
+// openPeerTLS loads the peer certificates.
+func (n *Node) openPeerTLS(o *Options) (ports.PeerTLS, error) {
+	secure, err := ports.LoadPeerTLS(o.Config, o.Log)
+	if secure.Expires != nil {
+		n.metrics.PeerExpiry.Follow(secure.Expires)
+	}
+	return secure, err
+}
+
+// openProbes starts serving metrics and health, unless they are served already.
+func (n *Node) openProbes(*Options) (err error) {
+	if n.probes == nil {
+		n.probes, err = ports.ServeProbes(ports.ProbesConfig{Listeners: n.listeners, TLS: n.tls, Metrics: n.metrics.Registry, Fail: n.fail, Log: n.log})
+	}
+	return err
+}
+
+// openPortsEarly is startup.Config.OpenPorts.
+func (n *Node) openPortsEarly(o *Options) (ports.PeerTLS, error) {
+	if err := n.openTLS(o); err != nil {
+		return ports.PeerTLS{}, err
+	}
+	secure, err := n.openPeerTLS(o)
+	probesErr := n.openProbes(o)
+	return secure, cmp.Or(err, probesErr)
+}

@@ -1,0 +1,85 @@
+package startup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
+	"github.com/latchkey-db/latchkey/node/bootstrap"
+	"github.com/latchkey-db/latchkey/node/config"
+	"github.com/latchkey-db/latchkey/node/identity"
+	"github.com/latchkey-db/latchkey/node/join"
+	"github.com/latchkey-db/latchkey/node/metrics"
+	"github.com/latchkey-db/latchkey/node/ports"
+)
+
+// joinPause is the time between two rounds of join requests.
+const joinPause = time.Second
+
+// joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good.
+// instance is that of the node's data directory.
+func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.Identity, err error) {
+	c := s.c.Flags
+	if err := join.CheckJoinable(c); err != nil {
+		return datadir.Identity{}, err
+	}
+	s.c.Waiting.Set(metrics.WaitJoin)
+	secure, err := s.c.OpenPorts()
+	if err != nil {
+		return datadir.Identity{}, err
+	}
+	ask := s.newJoiner(instance, secure)
+	if c.ClusterToken == config.DefaultClusterToken {
+		var guest *peer.Guest
+		guest, err = ask.BecomeGuest()
+		if err != nil {
+			return datadir.Identity{}, err
+		}
+		listeners := s.c.TakePeerListeners()
+		defer func() {
+			guest.Close() // closes the listeners
+			if err == nil {
+				err = s.c.ListenPeers()
+			}
+		}()
+		if err := secure.Serve(guest.Mesh, listeners); err != nil {
+			return datadir.Identity{}, err
+		}
+	}
+	said := ""
+	for {
+		for _, m := range identity.FirstNodes(c) {
+			if slices.Equal(m.PeerURLs, ask.Request.PeerURLs) {
+				continue
+			}
+			id, err := ask.Join(ctx, m.PeerURLs)
+			if err == nil {
+				return id, nil
+			}
+			var refused *peer.RefusedError
+			switch {
+			case ctx.Err() != nil:
+				return datadir.Identity{}, context.Cause(ctx)
+			case errors.As(err, &refused) && refused.Kind != peer.RefusedOther && refused.Kind != peer.RefusedAddress:
+				return datadir.Identity{}, fmt.Errorf("%w: %w", bootstrap.ErrRefused, err)
+			case err.Error() != said:
+				said = err.Error()
+				s.c.Log.Warn("waiting for a cluster member to admit this node", slog.String("asked", m.Name), slog.String("error", said))
+			}
+		}
+		if !timing.Sleep(ctx, joinPause) {
+			return datadir.Identity{}, context.Cause(ctx)
+		}
+	}
+}
+
+// newJoiner returns the join client of a data directory's instance.
+func (s *Startup) newJoiner(instance string, secure ports.PeerTLS) *join.Client {
+	return join.NewClient(join.Config{Flags: s.c.Flags, TLS: secure, Redirect: s.c.RedirectPeers, Log: s.c.Log}, instance)
+}
