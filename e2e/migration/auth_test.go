@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/cmd/command/migrate"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/command/migrate"
 )
 
 // startMember runs a single etcd with the users root and app, and returns its address and version.

@@ -25,7 +25,7 @@ type group struct {
 // nothing may import a higher layer. Test files are exempt.
 var layers = [][]group{
 	{{"tests", "bench e2e internal/test latchkeytest"}},
-	{{"command", "cmd internal/command"}, {"examples", "examples"}},
+	{{"command", "cmd cmd/command"}, {"examples", "examples"}},
 	{{"node", "node"}},
 	{{"api", "api internal/api"}, {"member", "node/member"}},
 	{{"lock", "lock"}, {"placement", "placement"}},

@@ -26,7 +26,7 @@ var contextReaders = []string{
 	"internal/admission/delivery/stream.go", "keyspace/tenant/batch.go",
 	// The connection, which gRPC, net/http and cobra pass to a handler only in its context.
 	"api/exchange.go", "api/watch_relay.go", "api/clientconn/conn.go", "api/clientconn/sniff.go",
-	"api/callmux/call.go", "internal/command/diagnose.go",
+	"api/callmux/call.go", "cmd/command/diagnose.go",
 	// The application's own values.
 	"client/block.go",
 }

@@ -30,7 +30,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/backup/etcdsnapshot"
-	"github.com/latchkey-db/latchkey/internal/command/migrate"
+	"github.com/latchkey-db/latchkey/cmd/command/migrate"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/command/undo"
+	"github.com/latchkey-db/latchkey/cmd/command/undo"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/cmd/command"
 )
 
 func TestRestoreAfterACutDownload(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/cmd/command"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 

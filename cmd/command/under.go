@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/client"
-	"github.com/latchkey-db/latchkey/internal/command/job"
+	"github.com/latchkey-db/latchkey/cmd/command/job"
 )
 
 const (

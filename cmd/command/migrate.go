@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/latchkey-db/latchkey/internal/command/migrate"
+	"github.com/latchkey-db/latchkey/cmd/command/migrate"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/latchkey-db/latchkey/cmd/command/undo"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
-	"github.com/latchkey-db/latchkey/internal/command/undo"
 )
 
 // undoer runs the subcommands of latchkey undo.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/cmd/command"
 )
 
 // What can't be is said, and leaves nothing behind. What is recovered is for e2e/cluster.

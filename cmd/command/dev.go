@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/latchkey-db/latchkey/internal/command/dev"
+	"github.com/latchkey-db/latchkey/cmd/command/dev"
 )
 
 const devHelp = `.

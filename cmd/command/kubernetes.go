@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/latchkey-db/latchkey/internal/command/kube"
+	"github.com/latchkey-db/latchkey/cmd/command/kube"
 )
 
 // chartHelper runs the subcommands of latchkey kubernetes.

@@ -15,7 +15,7 @@ import (
 var update = flag.Bool("update", false, "regenerate the reference in docs/reference/cli.md")
 
 func TestReferenceIsCurrent(t *testing.T) {
-	const path, marker = "../../docs/reference/cli.md", "<!-- The rest is generated: go test ./internal/command -run Reference -update -->\n"
+	const path, marker = "../../docs/reference/cli.md", "<!-- The rest is generated: go test ./cmd/command -run Reference -update -->\n"
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestReferenceIsCurrent(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if diff := cmp.Diff(string(page), want); diff != "" {
-		t.Errorf("docs/reference/cli.md is stale; run go test ./internal/command -run Reference -update\n%s", diff)
+		t.Errorf("docs/reference/cli.md is stale; run go test ./cmd/command -run Reference -update\n%s", diff)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/command"
+	"github.com/latchkey-db/latchkey/cmd/command"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 )
 

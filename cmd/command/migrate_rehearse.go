@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/latchkey-db/latchkey/internal/command/migrate"
+	"github.com/latchkey-db/latchkey/cmd/command/migrate"
 )
 
 // restoreQuietly runs snapshot restore for a single node.

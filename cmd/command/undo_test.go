@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/stats"
 
-	"github.com/latchkey-db/latchkey/internal/command/undo"
+	"github.com/latchkey-db/latchkey/cmd/command/undo"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/latchkeytest"
 )
