@@ -24,7 +24,7 @@ func TestVersionsAgree(t *testing.T) {
 		"docs/develop/python.md":          artifact,
 		"docs/develop/java.md":            artifact,
 	} {
-		text, err := os.ReadFile(filepath.Join("..", "..", "..", file))
+		text, err := os.ReadFile(filepath.Join("..", "..", file))
 		found := regexp.MustCompile(pattern).FindAllSubmatch(text, -1)
 		if len(found) == 0 {
 			t.Errorf("%s has no version: %v", file, err)
