@@ -43,7 +43,8 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 		r.Header = &pb.RequestHeader{Username: id.User, AuthRevision: id.Revision}
 		began := time.Now()
 		err := s.users.ChangeUsers(ctx, r)
-		if s.times.since(began, changeOf(r), err); err != nil {
+		s.times.since(began, changeOf(r), err)
+		if err != nil {
 			return nil, err
 		}
 		return s.headers.current(), nil

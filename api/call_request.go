@@ -71,7 +71,8 @@ func (c *budgetedCall) reserveRequest(size int64) (err error) {
 	if size <= budget.FreeBytes {
 		return nil
 	}
-	if c.size = size; c.exchange == nil || c.exchange.release == nil {
+	c.size = size
+	if c.exchange == nil || c.exchange.release == nil {
 		c.request, err = c.l.config.Budgets.Requests.Acquire(c, size)
 	}
 	return apierr.Status(err)

@@ -96,7 +96,8 @@ func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest
 		}
 		select {
 		case r := <-requests:
-			if k.start(ctx, r.GetID()); k.queue.repeats >= repeatsPerYield {
+			k.start(ctx, r.GetID())
+			if k.queue.repeats >= repeatsPerYield {
 				k.queue.repeats = 0
 				runtime.Gosched()
 			}

@@ -113,7 +113,8 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 		s = new(renewalLane)
 		q.shards[shardID] = s
 	}
-	if q.requests[id]++; q.requests[id] == 1 && q.renewing[id] == 0 {
+	q.requests[id]++
+	if q.requests[id] == 1 && q.renewing[id] == 0 {
 		s.waiting = append(s.waiting, id)
 		q.share.Begin(id)
 	} else {

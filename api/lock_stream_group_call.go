@@ -125,7 +125,8 @@ func (c *groupedCall) end(ctx context.Context, resp any, err error) error {
 	if c.endSpan != nil {
 		c.endSpan(err)
 	}
-	if c.observation.end(ctx, c.request, err); err != nil {
+	c.observation.end(ctx, c.request, err)
+	if err != nil {
 		return err
 	}
 	switch r := resp.(type) {

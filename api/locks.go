@@ -187,7 +187,8 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(), HoldersOnly: true,
 	}
 	var ok bool
-	if req.Mode, ok = modeNames[r.GetMode()]; !ok {
+	req.Mode, ok = modeNames[r.GetMode()]
+	if !ok {
 		return nil, apierr.ErrMode
 	}
 	return req, nil

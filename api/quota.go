@@ -72,7 +72,8 @@ func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) e
 	}
 	began := time.Now()
 	_, err := a.cluster.RaiseAlarm(ctx, a.cluster.MemberID(), pb.AlarmType_NOSPACE)
-	if a.times.since(began, "Alarm", err); err != nil {
+	a.times.since(began, "Alarm", err)
+	if err != nil {
 		a.log.LogAttrs(ctx, slog.LevelWarn, "cannot raise the alarm",
 			slog.String("alarm", pb.AlarmType_NOSPACE.String()), slog.Any("error", err))
 	}

@@ -55,7 +55,8 @@ func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, wri
 		defer close(w.ended)
 		for resp := range w.out {
 			sum.Write(resp.Blob)
-			if w.sendErr = send(resp); w.sendErr != nil {
+			w.sendErr = send(resp)
+			if w.sendErr != nil {
 				return
 			}
 		}

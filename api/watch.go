@@ -358,7 +358,8 @@ func (w *watchStream) sendRequestedProgress(ctx context.Context) (more bool, err
 			return more, err
 		}
 		// Check again: polling can advance a watcher without an event, as after a transaction unlocks an unrelated key.
-		if rev, ok, later = w.group.Progress(); later {
+		rev, ok, later = w.group.Progress()
+		if later {
 			return false, nil
 		}
 	}

@@ -98,10 +98,12 @@ func eventsSize(m any) (size int) {
 
 func (s *eventStream) send(m any) error {
 	message, ok := m.(proto.Message)
-	if s.sent++; !ok || s.unwritten <= delivery.SmallBytes {
+	s.sent++
+	if !ok || s.unwritten <= delivery.SmallBytes {
 		return s.ServerStream.SendMsg(m)
 	}
-	if s.unwritten = 0; s.relay != nil && s.conn != nil {
+	s.unwritten = 0
+	if s.relay != nil && s.conn != nil {
 		s.conn.firstByte.Store(s.conn.Written() + 1)
 	}
 	freed := make(chan struct{})

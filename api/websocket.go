@@ -150,7 +150,8 @@ func (a *socketResponse) finish() {
 	if len(a.line) > 0 && a.err == nil {
 		a.err = a.c.WriteMessage(websocket.TextMessage, a.line)
 	}
-	if a.line = a.line[:0]; cap(a.line) > socketBuffer {
+	a.line = a.line[:0]
+	if cap(a.line) > socketBuffer {
 		a.line = nil // an idle socket must not keep the memory of its largest message
 	}
 }

@@ -35,7 +35,8 @@ func (s *kvService) Write(ctx context.Context, b contract.Batch) {
 			needs = needUser // a lock command can grant leases, so it needs the same permission as LeaseGrant
 		}
 		c := clientWrite{Write: w}
-		if w.Err = s.validate(ctx, b, &c, total); w.Err == nil {
+		w.Err = s.validate(ctx, b, &c, total)
+		if w.Err == nil {
 			total, valid = max(total, c.cost), append(valid, c)
 		}
 	}
@@ -65,11 +66,13 @@ func (s *kvService) validate(ctx context.Context, b contract.Batch, w *clientWri
 			w.reviewed = r
 		}
 	case *lockcmd.Command:
-		if w.cost = costLock(r); tenants && s.admit.tenants.Covers(r.GetKey()) {
+		w.cost = costLock(r)
+		if tenants && s.admit.tenants.Covers(r.GetKey()) {
 			w.reviewed = r.Txn()
 		}
 	}
-	if w.cost = charged(w.cost, b.Quota); w.cost > 0 {
+	w.cost = charged(w.cost, b.Quota)
+	if w.cost > 0 {
 		w.cost += earlier
 	}
 	if w.reviewed != nil {

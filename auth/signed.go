@@ -46,7 +46,8 @@ func newSigned(options map[string]string) (t Tokens, ignored []string, err error
 			return nil, nil, fmt.Errorf("%w: %s must be a duration such as 5m", ErrOptions, optionTTL)
 		}
 	}
-	if s.method = jwt.GetSigningMethod(options[optionMethod]); s.method == nil {
+	s.method = jwt.GetSigningMethod(options[optionMethod])
+	if s.method == nil {
 		return nil, nil, fmt.Errorf("%w: %s must be a method such as RS256, ES256 or HS256", ErrOptions, optionMethod)
 	}
 	public, err := readKey(options, optionPublic)

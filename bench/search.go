@@ -76,7 +76,8 @@ func highestRate(passes func(rate float64) (bool, error)) (float64, error) {
 		} else {
 			failed = rate
 		}
-		if rate = failed / 2; passed > 0 {
+		rate = failed / 2
+		if passed > 0 {
 			rate = min(2*passed, math.Sqrt(passed*failed))
 		}
 	}

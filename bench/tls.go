@@ -32,7 +32,8 @@ func (t *tlsFlags) load() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read -cacert: %w", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(text) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(text) {
 			return nil, fmt.Errorf("read -cacert: %s has no PEM certificate", t.ca)
 		}
 	}

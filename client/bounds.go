@@ -67,7 +67,8 @@ func (s *Session) bound(h holdTimes, common func() *held, grants ...*Grant) erro
 		s.deliverLocked(grants)
 	}
 	if keptByServer(grants) {
-		if h.least = 0; h.most == 0 {
+		h.least = 0
+		if h.most == 0 {
 			return nil
 		}
 	}

@@ -67,7 +67,8 @@ func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(
 		for errors.Is(err, ErrReleased) { // it follows StepDown
 			err = c.lead(running, election, value, cmp.Or(ttl, c.ttl), serve)
 		}
-		if stop(err); !errors.Is(cand.Err(), ErrClosed) {
+		stop(err)
+		if !errors.Is(cand.Err(), ErrClosed) {
 			c.etcd.GetLogger().Sugar().Errorw("the candidate has left the election", "election", election, "error", err)
 		}
 	}()
@@ -92,7 +93,8 @@ func (c *Candidate) serveUnseen(g *Grant) (err, interrupted error) {
 	defer term.cancel(nil)
 	if c.publish(term) {
 		<-term.Done()
-		if interrupted = context.Cause(term); errors.Is(interrupted, ErrClosed) {
+		interrupted = context.Cause(term)
+		if errors.Is(interrupted, ErrClosed) {
 			return nil, interrupted
 		}
 	}

@@ -174,7 +174,8 @@ func (r *revocation) run(ctx context.Context, s *Session) {
 		s.c.forget(s)
 		return
 	}
-	if r.err = r.lift.attempt(limited); r.err != nil {
+	r.err = r.lift.attempt(limited)
+	if r.err != nil {
 		r.lift.persisting.Do(func() { go r.lift.persist(ctx, r.err) })
 	}
 }

@@ -75,7 +75,8 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 		if err == nil {
 			return g, nil
 		}
-		if s.discard(); !leaseEnded(err) {
+		s.discard()
+		if !leaseEnded(err) {
 			return nil, err
 		}
 		if err := sleep(ctx, retryPause); err != nil {

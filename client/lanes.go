@@ -66,7 +66,8 @@ func (ls *lanes) take(previous laneUse) laneUse {
 		return l.waits < maxLaneWaits && (!l.suspect || time.Since(l.dialed) < hedge.Delay)
 	})
 	if i < 0 {
-		if i = len(ls.open); !ls.dialLocked() {
+		i = len(ls.open)
+		if !ls.dialLocked() {
 			return laneUse{}
 		}
 	}
@@ -112,7 +113,8 @@ func (ls *lanes) release(u laneUse, err error) {
 	} else if hedge.Transient(err) {
 		u.suspect = true
 	}
-	switch u.waits--; {
+	u.waits--
+	switch {
 	case u.waits > 0:
 	case u.suspect:
 		u.idle.Reset(hedge.Delay)

@@ -45,8 +45,11 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 		g, interrupted := s.Campaign(ctx, election, value)
 		if interrupted != nil {
 			_ = s.Close(ctx) // after an error, the lease expires
-		} else if err, interrupted = serve(g); interrupted == nil {
-			return cmp.Or(err, context.Cause(ctx))
+		} else {
+			err, interrupted = serve(g)
+			if interrupted == nil {
+				return cmp.Or(err, context.Cause(ctx))
+			}
 		}
 		if !leaseEnded(interrupted) && !errors.Is(interrupted, ErrTaken) && !c.retryLogin(ctx, interrupted) {
 			return interrupted

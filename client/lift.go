@@ -48,7 +48,8 @@ type lifts struct {
 
 // liftLocked ends the session's grants of minimums, and returns its lift, or nil if it needs none.
 func (s *Session) liftLocked() *lift {
-	if s.closing = true; s.lift != nil {
+	s.closing = true
+	if s.lift != nil {
 		return s.lift
 	}
 	var unsettled []*slot

@@ -125,7 +125,8 @@ func (l line) locate(ctx context.Context, own *mvccpb.KeyValue) (standing, error
 	if err != nil {
 		return standing{}, err
 	}
-	if entries = upTo(entries, own); len(entries) == 0 {
+	entries = upTo(entries, own)
+	if len(entries) == 0 {
 		return standing{}, ErrTaken
 	}
 	return standingOfLast(entries, rev), nil

@@ -67,7 +67,8 @@ func (l *listener) emit(e Event) {
 	}
 	e.Dropped, l.dropped = l.dropped, 0
 	l.expectLocked(1)
-	if l.queue = append(l.queue, e); len(l.queue) == 1 {
+	l.queue = append(l.queue, e)
+	if len(l.queue) == 1 {
 		go l.deliver(e)
 	}
 }
@@ -77,7 +78,8 @@ func (l *listener) deliver(e Event) {
 		l.listen(e)
 		l.mu.Lock()
 		l.queue = l.queue[1:]
-		if more = len(l.queue) > 0; more {
+		more = len(l.queue) > 0
+		if more {
 			e = l.queue[0]
 		}
 		l.expectLocked(-1)
@@ -96,7 +98,8 @@ func (l *listener) expectLocked(n int) {
 	if l.pending == 0 {
 		l.idle = make(chan struct{})
 	}
-	if l.pending += n; l.pending == 0 {
+	l.pending += n
+	if l.pending == 0 {
 		close(l.idle)
 	}
 }

@@ -185,7 +185,8 @@ func (ms *members) connect(list *clientv3.MemberListResponse, id uint64, old *li
 		}
 		l := old
 		if l == nil || l.endpoint != endpoint {
-			if l = ms.dial(id, endpoint); l == nil {
+			l = ms.dial(id, endpoint)
+			if l == nil {
 				continue
 			}
 		}
@@ -225,7 +226,8 @@ func endpointLike(own, advertised string) (endpoint string, ok bool) {
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return "", false
 	}
-	switch own = strings.ToLower(own); {
+	own = strings.ToLower(own)
+	switch {
 	case strings.HasPrefix(own, "https://"), strings.HasPrefix(own, "unixs:"):
 		return "https://" + u.Host, true
 	case strings.HasPrefix(own, "http://"):

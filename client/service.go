@@ -60,7 +60,8 @@ type acquisition struct {
 func (a *acquisition) run(sc *scope) (*latchkeyv1.AcquireResponse, error) {
 	first := a.startStreamed(sc.caller, 0)
 	if first == nil {
-		if first = a.startStreamed(sc.context(), maxBlock); first == nil && sc.cause() != nil {
+		first = a.startStreamed(sc.context(), maxBlock)
+		if first == nil && sc.cause() != nil {
 			return nil, errUnsent
 		}
 	}
@@ -185,7 +186,8 @@ func (a *acquisition) overdue(ctx context.Context, repeated bool) bool {
 	latest := a.latestAttempt()
 	if latest != nil && latest != a.checked {
 		// If it has failed, enqueue retries by itself.
-		if a.checked = latest; latest.Await(ctx) {
+		a.checked = latest
+		if latest.Await(ctx) {
 			return false
 		}
 	}
@@ -218,7 +220,8 @@ func (a *acquisition) cancelAllBut(waiting *streamed) {
 		attempt.Cancel()
 	}
 	// A cancelled unary call never reports its outcome, so it stays unless a proxy would time it out.
-	if a.older = nil; a.c.conns.proxied.Load() {
+	a.older = nil
+	if a.c.conns.proxied.Load() {
 		a.unary.cancelAll()
 	}
 }

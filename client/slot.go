@@ -124,7 +124,8 @@ func (sl *slot) sweepLocked() {
 }
 
 func (sl *slot) leaveLocked() {
-	if sl.users--; sl.users == 0 {
+	sl.users--
+	if sl.users == 0 {
 		delete(sl.s.slots, sl.name)
 	}
 }
@@ -152,7 +153,8 @@ func (sl *slot) track() (done func(error)) {
 		defer s.mu.Unlock()
 		sl.inFlight--
 		if outcomeUnknown(err) {
-			if sl.doubtLocked(); !hedge.Overloaded(err) { // repeated passes would add to the overload
+			sl.doubtLocked()
+			if !hedge.Overloaded(err) { // repeated passes would add to the overload
 				sl.doubtUntil = s.c.clock() + doubtPeriod
 			}
 		}

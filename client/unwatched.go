@@ -29,7 +29,8 @@ func (s *Session) scheduleWatchLocked(g *Grant) {
 		u.last.pending.next, u.last = g, g
 		return
 	}
-	if u.first, u.last = g, g; u.timer == nil {
+	u.first, u.last = g, g
+	if u.timer == nil {
 		u.timer = time.AfterFunc(watchDelay, s.startWatches)
 	} else {
 		u.timer.Reset(watchDelay)
@@ -55,7 +56,8 @@ func (s *Session) startWatches() {
 			u.timer.Reset(early)
 			return
 		}
-		if u.remove(g); !s.closed {
+		u.remove(g)
+		if !s.closed {
 			s.running.Go(g.watch)
 		}
 	}

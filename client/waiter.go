@@ -63,7 +63,8 @@ func (w *waiter) attempt(ctx context.Context, send func(context.Context) error) 
 
 // cancelAll cancels the attempts so far. It must not overlap with await.
 func (w *waiter) cancelAll() {
-	if w.startRound().cancel(errReplaced); w.previous != nil {
+	w.startRound().cancel(errReplaced)
+	if w.previous != nil {
 		w.previous.cancel(errReplaced)
 		w.previous = nil
 	}
@@ -93,7 +94,8 @@ func (w *waiter) await(ctx context.Context, repeated bool) {
 			break
 		}
 	}
-	if own, _ = w.s.c.get(ctx, w.key); own != nil {
+	own, _ = w.s.c.get(ctx, w.key)
+	if own != nil {
 		w.previous, w.written = w.startRound(), own.ModRevision
 	}
 }

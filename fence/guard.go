@@ -104,7 +104,8 @@ func (g *Guard) leave(r *resource, t Token) {
 		r.inside--
 		return
 	}
-	if r.older--; r.older == 0 && r.drained != nil {
+	r.older--
+	if r.older == 0 && r.drained != nil {
 		close(r.drained)
 		r.drained = nil
 	}

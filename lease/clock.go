@@ -118,7 +118,8 @@ func (c *Clock) Start(now time.Duration, records []Record) {
 func (c *Clock) StartFrom(now time.Duration, table *Table) (ending []Record) {
 	c.reset(now, table.Len())
 	table.eachRecord(func(r Record) {
-		if c.inherit(r); r.Ending {
+		c.inherit(r)
+		if r.Ending {
 			ending = append(ending, r)
 		}
 	})
@@ -372,7 +373,8 @@ func (c *Clock) find(id int64) (pos uint32, t *timer) {
 func (c *Clock) add(id, ttl int64) (pos uint32, t *timer) {
 	c.Remove(id)
 	t = c.timers.put(id)
-	if *t = newTimer(ttl); keys.IsCountdown(id) {
+	*t = newTimer(ttl)
+	if keys.IsCountdown(id) {
 		t.set(timerCountdown)
 	}
 	return c.timers.n - 1, t

@@ -54,7 +54,8 @@ func (s *keySet) remove(key []byte) {
 	if s.more == nil {
 		return
 	}
-	if s.more.Delete(key); s.more.Len() == 0 {
+	s.more.Delete(key)
+	if s.more.Len() == 0 {
 		s.more = nil
 	}
 }

@@ -85,7 +85,8 @@ func decodeRecord(id int64, b []byte) (Record, error) {
 		return Record{}, errCorrupt
 	}
 	r.TTL, b = ttl, b[n:]
-	if r.Incarnation, n = binary.Uvarint(b); n <= 0 {
+	r.Incarnation, n = binary.Uvarint(b)
+	if n <= 0 {
 		return Record{}, errCorrupt
 	}
 	b = b[n:]

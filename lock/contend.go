@@ -173,7 +173,8 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 	} else {
 		c.kv = firstKey(resp.Responses[0].GetResponseRange())
 	}
-	if c.behind = false; head != nil {
+	c.behind = false
+	if head != nil {
 		c.first = firstKey(resp.Responses[1].GetResponseRange()).GetCreateRevision() == c.kv.GetCreateRevision()
 		c.behind = !c.first
 	}

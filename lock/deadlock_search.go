@@ -48,7 +48,8 @@ func (s *Service) search(nodes []uint64) *search {
 func (q *search) follow(clients []string) {
 	for range maxSteps {
 		from := len(q.waits)
-		if clients = q.unasked(clients); len(clients) == 0 {
+		clients = q.unasked(clients)
+		if len(clients) == 0 {
 			return
 		}
 		q.ask(clients)

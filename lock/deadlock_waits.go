@@ -38,11 +38,13 @@ func (s *Service) removeWaiter(w *waiter) {
 	if w.client == "" {
 		return
 	}
-	if w.tr.named--; w.tr.named == 0 {
+	w.tr.named--
+	if w.tr.named == 0 {
 		w.tr.seen = false
 	}
 	rest := slices.DeleteFunc(s.clients[w.client], func(o *waiter) bool { return o == w })
-	if s.clients[w.client] = rest; len(rest) == 0 {
+	s.clients[w.client] = rest
+	if len(rest) == 0 {
 		delete(s.clients, w.client)
 	}
 }

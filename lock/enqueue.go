@@ -125,7 +125,8 @@ func (t *ticket) recall(ctx context.Context) {
 	if t.try || t.r.ID == "" || t.key == "" {
 		return
 	}
-	if t.found = t.s.loadLocal(ctx, t.key); t.found == nil {
+	t.found = t.s.loadLocal(ctx, t.key)
+	if t.found == nil {
 		return
 	}
 	if e := t.found; e.Lease == 0 || callIndex(e.Calls, t.request) < 0 || t.mayJoin() != nil || t.s.inherited(e.Place) {
@@ -185,7 +186,8 @@ func (t *ticket) findOwnHold(ctx context.Context) bool {
 	}
 	e, _, _ := t.s.load(ctx, t.key) // after a failure, the rejection stands
 	if e == nil && t.ownKey() != "" {
-		if e, _, _ = t.s.load(ctx, t.ownKey()); !t.reenters(e) {
+		e, _, _ = t.s.load(ctx, t.ownKey())
+		if !t.reenters(e) {
 			return false
 		}
 	}
@@ -281,7 +283,8 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 		e.Key = t.key
 		c = e.grantCommand(lease)
 	}
-	if c.Check = t.check; r.Minimum > 0 {
+	c.Check = t.check
+	if r.Minimum > 0 {
 		e.reserve(c)
 		t.holdKey = e.Minimum.Key
 	}

@@ -35,7 +35,8 @@ func (gs *gates[K]) enter(ctx context.Context, key K, slots int) (leave func(), 
 	forget := func() {
 		gs.mu.Lock()
 		defer gs.mu.Unlock()
-		if g.users--; g.users == 0 {
+		g.users--
+		if g.users == 0 {
 			delete(gs.open, key)
 		}
 	}

@@ -51,16 +51,19 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 		if old.Token != e.Token || old.Guards != e.Guards || !old.Alike(&e.Entry) {
 			return false
 		}
-		if e.Holds = old.Holds; e.Holds {
+		e.Holds = old.Holds
+		if e.Holds {
 			x.holders = nil
 		}
 		*old = *e
 		return true
 	}
-	if x.queue.Put(kv); x.queue.Get(e.Key).Next() != nil {
+	x.queue.Put(kv)
+	if x.queue.Get(e.Key).Next() != nil {
 		return false
 	}
-	if x.byKey[e.Key] = e; e.Guards {
+	x.byKey[e.Key] = e
+	if e.Guards {
 		x.delayKeys.Set(e)
 	} else {
 		x.entries.Set(e)
@@ -75,7 +78,8 @@ func (x *index) remove(key string) bool {
 	if e == nil {
 		return true
 	}
-	if delete(x.byKey, key); e.Guards {
+	delete(x.byKey, key)
+	if e.Guards {
 		x.delayKeys.Delete(e)
 	} else {
 		x.entries.Delete(e)

@@ -31,7 +31,8 @@ func (t *ticket) passInherited(ctx context.Context) error {
 		}
 		var refusal error
 		err := t.s.query(ctx, query{name: t.name, visit: func(x *index) {
-			if t.found = x.get(t.key); t.found != nil && (t.try || !time.Now().Before(t.deadline)) {
+			t.found = x.get(t.key)
+			if t.found != nil && (t.try || !time.Now().Before(t.deadline)) {
 				refusal = x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
 			}
 		}})

@@ -59,7 +59,8 @@ func (tr *tracker) restoreEntries(ctx context.Context) {
 	if tr.queue == nil || tr.kvs != nil || tr.err != nil || tr.restoring.Load() || !tr.memory.cover(ctx, tr.bytes.Load()) {
 		return
 	}
-	if tr.payer = budget.WithClient(tr.s.life.Context(), budget.ClientOf(ctx)); budget.Urgent(ctx) {
+	tr.payer = budget.WithClient(tr.s.life.Context(), budget.ClientOf(ctx))
+	if budget.Urgent(ctx) {
 		tr.payer = budget.WithUrgent(tr.payer)
 	}
 	tr.restoring.Store(true)

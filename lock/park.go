@@ -65,7 +65,8 @@ func (s *Service) expireParked(key string) {
 		if e == nil || len(active(e.Calls)) == len(e.Calls) {
 			return err
 		}
-		if mod = e.mod; e.Delay > 0 {
+		mod = e.mod
+		if e.Delay > 0 {
 			// The end of the lease would leave the lock delay behind. A waiter's lease has two thirds left.
 			wait = min(wait, time.Duration(e.TTL)*time.Second/2)
 		}

@@ -32,7 +32,8 @@ func (p *progress) report() (next time.Duration, err error) {
 	rev, due := p.rev, time.Since(p.sent) >= progressInterval
 	if due || p.pending {
 		reached, ok, later := p.watchers.Progress()
-		if p.pending = later; ok {
+		p.pending = later
+		if ok {
 			rev = reached
 		}
 	}

@@ -140,7 +140,8 @@ func (tr *tracker) query(ctx context.Context, q query, rev int64) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if slot = tr.reading; q.renewal {
+		slot = tr.reading
+		if q.renewal {
 			slot = tr.renewing
 		}
 		timer.Reset(maxDeparture)

@@ -69,7 +69,8 @@ func (r *ranking) closeOutside(dir string) {
 		for i, kv := range q.kvs {
 			q.kvs[i] = proto.CloneOf(kv) // kv would keep its whole response in memory
 		}
-		if r.best = append(r.best, q); len(r.best) == 2*r.keep {
+		r.best = append(r.best, q)
+		if len(r.best) == 2*r.keep {
 			slices.SortFunc(r.best, compareRanks)
 			r.best, r.full = slices.Delete(r.best, r.keep, len(r.best)), true
 		}

@@ -57,7 +57,8 @@ func (e *Standing) releaseCommand(client, request string) (_ *lockcmd.Command, h
 		return nil, 0, ErrNotHolder
 	}
 	named := request == "" || callIndex(e.Calls, request) >= 0
-	if e.Calls = active(e.Calls); len(e.Calls) == 0 && named {
+	e.Calls = active(e.Calls)
+	if len(e.Calls) == 0 && named {
 		return e.deleteCommand(), 0, nil // a parked entry, or one of etcd's recipes
 	}
 	holds = len(e.Calls)
@@ -106,7 +107,8 @@ func (s *Service) ForceRelease(ctx context.Context, name string, token int64, re
 	for more := true; more && err == nil; e = nil {
 		err = s.update(ctx, e, load, func(e *Standing) (*lockcmd.Command, error) {
 			// An expired holder can leave both a lock-delay key and a hold key.
-			if more = e != nil && e.Guards; e == nil {
+			more = e != nil && e.Guards
+			if e == nil {
 				return nil, nil
 			}
 			return e.liftCommand(), nil

@@ -166,7 +166,8 @@ func (tr *tracker) remove(w *waiter) {
 		tr.positions--
 	}
 	rest := slices.DeleteFunc(tr.waiters[w.key], func(o *waiter) bool { return o == w })
-	if tr.waiters[w.key] = rest; len(rest) == 0 {
+	tr.waiters[w.key] = rest
+	if len(rest) == 0 {
 		delete(tr.waiters, w.key)
 	}
 }
@@ -268,7 +269,8 @@ func (tr *tracker) follow(ctx context.Context, w contract.WatchGroup) error {
 		case ok:
 			tr.apply(b.Events)
 		}
-		if tr.passBarriers(w); ok {
+		tr.passBarriers(w)
+		if ok {
 			continue
 		}
 		tr.checkHead(ctx)
@@ -288,12 +290,14 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 	defer tr.mu.Unlock()
 	tr.queue, tr.rev = queue.New(resp.Kvs), resp.Header.Revision
 	tr.queue.Advance(func(*queue.Key) {})
-	if tr.index = nil; !tr.allKeys {
+	tr.index = nil
+	if !tr.allKeys {
 		tr.kvs = make(map[string]*mvccpb.KeyValue)
 	}
 	var size int64
 	for _, kv := range resp.Kvs {
-		if size += trackedBytes(kv); !tr.allKeys {
+		size += trackedBytes(kv)
+		if !tr.allKeys {
 			tr.kvs[string(kv.Key)] = kv
 		}
 	}

@@ -75,7 +75,8 @@ func (s *Service) releaseTracker(tr *tracker, w *waiter) {
 		tr.waiting--
 		s.removeWaiter(w)
 	}
-	if tr.users--; tr.users > 0 {
+	tr.users--
+	if tr.users > 0 {
 		return
 	}
 	size := trackerOverhead + tr.bytes.Load()

@@ -121,7 +121,8 @@ func (v *viewer) retain(ctx context.Context, events []*mvccpb.Event) error {
 	for _, ev := range events {
 		key := string(ev.Kv.Key)
 		v.bytes -= v.sizes[key]
-		if delete(v.sizes, key); asEntryEvent(v.prefix, ev).Type == mvccpb.Event_PUT {
+		delete(v.sizes, key)
+		if asEntryEvent(v.prefix, ev).Type == mvccpb.Event_PUT {
 			v.sizes[key] = trackedBytes(ev.Kv)
 			v.bytes += v.sizes[key]
 		}

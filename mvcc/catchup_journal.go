@@ -27,7 +27,8 @@ func (c *catchUp) run(j *journal) error {
 	})
 	c.s.counters.scanned.Add(int64(scan.work / journalPerRecord))
 	limited := scan.from <= scan.to
-	if c.discard = limited && c.quick; err == nil && !c.discard {
+	c.discard = limited && c.quick
+	if err == nil && !c.discard {
 		c.to = scan.from - 1
 		err = c.runRecords()
 		c.mergeJournaled()
@@ -50,7 +51,8 @@ func (c *catchUp) mergeJournaled() {
 	c.events, c.subs = nil, nil
 	takeBelow := func(rev int64) {
 		for ; next < len(events) && events[next].Kv.ModRevision < rev; next++ {
-			if c.events = append(c.events, events[next]); c.w.opts.Places {
+			c.events = append(c.events, events[next])
+			if c.w.opts.Places {
 				c.subs = append(c.subs, subs[next])
 			}
 		}
@@ -61,7 +63,8 @@ func (c *catchUp) mergeJournaled() {
 			continue
 		}
 		takeBelow(l.at.rev)
-		if c.events = append(c.events, l.event); c.w.opts.Places {
+		c.events = append(c.events, l.event)
+		if c.w.opts.Places {
 			c.subs = append(c.subs, l.at.sub)
 		}
 	}

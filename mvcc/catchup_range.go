@@ -85,7 +85,8 @@ func (c *catchUp) skip(start int64) error {
 func (c *catchUp) seek() (err error) {
 	l, span := c.s.layout, c.w.span
 	bounds := l.versionBounds()
-	if bounds.LowerBound = l.appendVersions(nil, span.Start); !span.Unbounded() {
+	bounds.LowerBound = l.appendVersions(nil, span.Start)
+	if !span.Unbounded() {
 		bounds.UpperBound = l.appendVersions(nil, span.End)
 	}
 	iter, err := c.s.db.NewIter(bounds)
@@ -95,7 +96,8 @@ func (c *catchUp) seek() (err error) {
 	defer func() { err = closeAfter(iter, err) }()
 	next := c.to + 1
 	for n, ok := 0, iter.First(); ok; n++ {
-		if c.work++; n == c.s.scanLimits.seekKeys {
+		c.work++
+		if n == c.s.scanLimits.seekKeys {
 			c.tooManyKeys = true
 			return nil
 		}

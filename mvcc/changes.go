@@ -29,7 +29,8 @@ func (v *View) changesBack(ctx context.Context, fn func(rev int64) bool) (err er
 		}
 		switch newest := len(journaled) - 1; {
 		case newest >= 0 && journaled[newest] > max(at.rev, v.compact):
-			if at.rev, journaled = journaled[newest], journaled[:newest]; newest == 0 {
+			at.rev, journaled = journaled[newest], journaled[:newest]
+			if newest == 0 {
 				journaled, err = v.journal.revsUpTo(at.rev - 1)
 			}
 		case stored:

@@ -44,7 +44,8 @@ func responseSize(req *pb.RangeRequest, items []*item) (size int64) {
 		items = items[:req.Limit]
 	}
 	for _, it := range items {
-		if size += int64(len(it.key)) + kvOverhead; values {
+		size += int64(len(it.key)) + kvOverhead
+		if values {
 			size += int64(it.size)
 		}
 	}

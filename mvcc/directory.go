@@ -75,7 +75,8 @@ func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccp
 	}
 	if after > 0 && w.count(keys.Span{Start: dir, End: keys.PrefixEnd(dir)}) > longDirectory {
 		// Replicas differ in whether they have the index, so both paths must visit the same keys in the same order.
-		if w.counters.byCreation.Store(true); w.creations != nil {
+		w.counters.byCreation.Store(true)
+		if w.creations != nil {
 			for _, key := range w.createdAfter(dir, after) {
 				if !visit(w.get(key)) {
 					break

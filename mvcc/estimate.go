@@ -44,7 +44,8 @@ func (e *estimator) txn(ctx context.Context, req *pb.TxnRequest) (larger int64, 
 		var size int64
 		for _, op := range ops {
 			n, err := e.op(ctx, op)
-			if size += n + opOverhead; err != nil || size > e.most {
+			size += n + opOverhead
+			if err != nil || size > e.most {
 				return size, err
 			}
 		}

@@ -33,7 +33,8 @@ type work struct {
 }
 
 func (w *work) add(n int64) error {
-	if w.done += n; w.writes && w.done > maxWork {
+	w.done += n
+	if w.writes && w.done > maxWork {
 		return budget.ErrTooMuchWork
 	}
 	return nil

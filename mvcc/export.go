@@ -54,7 +54,8 @@ func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error)
 				copied.Compacted = true
 				failed = emit(copied)
 			}
-			if n++; n == exportStep {
+			n++
+			if n == exportStep {
 				from = keys.Next(v.key)
 			}
 			return failed == nil && n < exportStep

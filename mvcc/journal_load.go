@@ -20,7 +20,8 @@ func (s *Store) loadJournal(st *state) error {
 	if err != nil {
 		return fmt.Errorf("load journal: %w", err)
 	}
-	if t.last = max(t.last, t.sealed); t.last > st.rev {
+	t.last = max(t.last, t.sealed)
+	if t.last > st.rev {
 		return fmt.Errorf("load journal: revision %d above %d: %w", t.last, st.rev, ErrCorrupt)
 	}
 	for _, rev := range slices.Sorted(maps.Keys(undeleted)) {
@@ -35,7 +36,8 @@ func (s *Store) loadJournal(st *state) error {
 		if _, exists := st.cur.Set(it); exists {
 			return fmt.Errorf("load journal: key %q is created at %d while it exists: %w", it.key, rev, ErrCorrupt)
 		}
-		if st.live += it.bytes(); rev <= t.sealed {
+		st.live += it.bytes()
+		if rev <= t.sealed {
 			t.aged.Set(it.key)
 		}
 	}
@@ -54,10 +56,12 @@ func (t *journalTail) replay(from int64) (undeleted map[int64]*item, err error) 
 	undeleted = make(map[int64]*item)
 	for ok := iter.First(); ok; ok = iter.Next() {
 		_, err := eachInBlock(iter, func(c *journalChange) bool {
-			if t.last = c.rev; c.rev > t.sealed {
+			t.last = c.rev
+			if c.rev > t.sealed {
 				t.addKey(c.key)
 			}
-			if delete(undeleted, c.create); !c.deletes() {
+			delete(undeleted, c.create)
+			if !c.deletes() {
 				undeleted[c.rev] = cloned(c.created())
 			}
 			return true

@@ -35,7 +35,8 @@ func (j *journal) youngIn(span keys.Span) (young []*item) {
 	var hint btree.PathHint
 	for _, set := range []*keySet{j.aged, j.open} {
 		set.Ascend(span.Start, func(key []byte) bool {
-			if probe.key = key; !span.Contains(key) {
+			probe.key = key
+			if !span.Contains(key) {
 				return false
 			}
 			if it, ok := j.cur.GetHint(&probe, &hint); ok && it.young && (it.mod <= j.sealed) == (set == j.aged) {
@@ -105,7 +106,8 @@ func (j *journal) scan(s *journalScan, fn func(*journalChange) bool) error {
 			if err != nil {
 				return err
 			}
-			if end, s.work = min(end, s.to), s.work+indexWork; matches {
+			end, s.work = min(end, s.to), s.work+indexWork
+			if matches {
 				if all, err := j.scanBlocks(s, end, fn); !all {
 					return err
 				}
@@ -206,7 +208,8 @@ func (j *journal) sealedSegment(rev int64, span keys.Span) (end int64, matches b
 
 // revsUpTo returns the newest journaled revisions at or below rev, in ascending order. They all come from one block.
 func (j *journal) revsUpTo(rev int64) (revs []int64, err error) {
-	if rev = min(rev, j.last); rev <= 0 {
+	rev = min(rev, j.last)
+	if rev <= 0 {
 		return nil, nil
 	}
 	iter, err := j.db.NewIter(j.layout.journalBounds(journalBlocks, 0))

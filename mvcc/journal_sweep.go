@@ -39,7 +39,8 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	}
 	// Occasionally extend the range deletion back to the journal's start: Pebble frees an old SSTable promptly only if a
 	// single range deletion covers all of it. Doing so every time would fill the memtable with nested ranges.
-	if w.journalDeleted += maxStepBytes - budget.bytes; to == w.bound && w.journalDeleted >= s.journalLimits.segment {
+	w.journalDeleted += maxStepBytes - budget.bytes
+	if to == w.bound && w.journalDeleted >= s.journalLimits.segment {
 		from, w.journalDeleted = 0, 0
 	}
 	l, batch := s.layout, s.db.NewBatch()

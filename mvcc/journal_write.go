@@ -79,17 +79,20 @@ func (w *Writer) storeCandidate(next int64) error {
 	if c.it == nil {
 		return nil
 	}
-	if w.candidate = (change{}); c.it.mod == next {
+	w.candidate = (change{})
+	if c.it.mod == next {
 		return w.storeRecordsOf(c.it, c.prev)
 	}
 	created, previous := cmp.Or(c.prev, c.it), t.last
-	if c.it.young = !c.it.dead; c.it.young || created.mod <= t.sealed {
+	c.it.young = !c.it.dead
+	if c.it.young || created.mod <= t.sealed {
 		t.addKey(created.key)
 	}
 	if len(t.block) == 0 {
 		previous = 0
 	}
-	if t.block, t.last = appendJournalChange(t.block, previous, c.it.mod, created), c.it.mod; len(t.block) < w.s.journalLimits.block {
+	t.block, t.last = appendJournalChange(t.block, previous, c.it.mod, created), c.it.mod
+	if len(t.block) < w.s.journalLimits.block {
 		return nil
 	}
 	return w.storeBlock()
@@ -147,7 +150,8 @@ func (w *Writer) promote(upTo int64) (staying [][]byte, _ error) {
 			return nil, err
 		}
 		promoted := *it
-		if promoted.young = false; promoted.size > inlineValue {
+		promoted.young = false
+		if promoted.size > inlineValue {
 			promoted.value = nil
 		}
 		w.cur.Set(&promoted)
@@ -165,7 +169,8 @@ func (w *Writer) seal() error {
 	}
 	var record []byte
 	for i, key := range t.open.Items() {
-		if record = appendSized(record, key); len(record) < w.s.journalLimits.indexRecord && i < t.open.Len()-1 {
+		record = appendSized(record, key)
+		if len(record) < w.s.journalLimits.indexRecord && i < t.open.Len()-1 {
 			continue
 		}
 		if err := w.batch.Set(append(w.layout.journalKey(journalIndex, t.last), key...), record, nil); err != nil {

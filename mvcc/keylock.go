@@ -142,12 +142,14 @@ func decodeKeyLock(id string, b []byte) (*keyLock, error) {
 	}
 	l := &keyLock{id: id}
 	var n int
-	if l.bound, n = binary.Varint(b[1:]); n <= 0 {
+	l.bound, n = binary.Varint(b[1:])
+	if n <= 0 {
 		return nil, ErrCorrupt
 	}
 	var err1, err2 error
 	b = b[1+n:]
-	if l.shared, b, err1 = keys.CutSet(b); err1 == nil {
+	l.shared, b, err1 = keys.CutSet(b)
+	if err1 == nil {
 		l.exclusive, b, err2 = keys.CutSet(b)
 	}
 	if err1 != nil || err2 != nil || len(b) > 0 {

@@ -28,7 +28,8 @@ func (w *Writer) Overflow() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		var key, value []byte
 		for _, r := range o.runs { // spaceHistory sorts before spaceVersions
-			if key, value = r.appendEntry(w.layout, key[:0], value[:0]); !yield(key, value) {
+			key, value = r.appendEntry(w.layout, key[:0], value[:0])
+			if !yield(key, value) {
 				return
 			}
 		}

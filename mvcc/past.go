@@ -28,7 +28,8 @@ func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *p
 	}
 	var stopped error
 	err := r.eachPast(ctx, span, rev, func(v *pastVersion) bool {
-		if c.past(v); c.count%ctxInterval == 0 {
+		c.past(v)
+		if c.count%ctxInterval == 0 {
 			stopped = r.scanned(ctx)
 		}
 		return stopped == nil
@@ -211,7 +212,8 @@ func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn fun
 	var next []byte
 	n := 0
 	for ok := f.First(); ok; ok = f.to(next) {
-		if n++; n%ctxInterval == 0 && ctx.Err() != nil {
+		n++
+		if n%ctxInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
 		var head []byte

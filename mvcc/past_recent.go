@@ -77,7 +77,8 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 	}
 	n := 0
 	r.ascend(span, func(it *item) bool {
-		if n++; n%ctxInterval == 0 {
+		n++
+		if n%ctxInterval == 0 {
 			err = r.scanned(ctx)
 		}
 		for err == nil && len(changed) > 0 && bytes.Compare(changed[0], it.key) < 0 {

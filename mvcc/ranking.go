@@ -103,13 +103,15 @@ func (k *ranking) items() ([]*item, error) {
 // findCurrent ranks the current versions in span.
 func (k *ranking) findCurrent(ctx context.Context, span keys.Span) (f found, err error) {
 	r, byKey := k.r, k.req.SortTarget == pb.RangeRequest_KEY
-	if f.count = r.count(span); f.count == 0 {
+	f.count = r.count(span)
+	if f.count == 0 {
 		return f, nil
 	}
 	n := 0
 	visit := func(it *item) bool {
 		k.offer(it)
-		if n++; n%ctxInterval == 0 && k.err == nil {
+		n++
+		if n%ctxInterval == 0 && k.err == nil {
 			k.err = r.scanned(ctx)
 		}
 		return k.err == nil && n < f.count && (!byKey || !k.full())

@@ -30,7 +30,8 @@ func (s *Store) ScanSizes(span keys.Span, visit func(key []byte, size int64, liv
 			var err error
 			v := s.View()
 			more, err = step(v)
-			if v.Close(); s.generation.Load() != first.generation {
+			v.Close()
+			if s.generation.Load() != first.generation {
 				return ErrReplaced
 			}
 			if err != nil {
@@ -55,7 +56,8 @@ type sizeScan struct {
 func (s *sizeScan) current(v *View) (more bool, _ error) {
 	left := sizeStepCount
 	v.ascend(keys.Span{Start: s.nextKey, End: s.span.End}, func(it *item) bool {
-		if s.nextKey, more = it.key, left == 0; !more {
+		s.nextKey, more = it.key, left == 0
+		if !more {
 			s.visit(it.key, it.bytes(), true)
 		}
 		left--

@@ -224,7 +224,8 @@ func (w *watcher) unqueueLocked(q *queued) {
 		g.takenLocked()
 	case g.pacer != nil:
 		memory := queuedOverhead + referenceBytes*len(q.events)
-		if q.shared.batches--; q.shared.batches == 0 {
+		q.shared.batches--
+		if q.shared.batches == 0 {
 			memory, q.shared.bytes = memory+q.shared.bytes, 0
 		}
 		g.pacer.Charge(-q.bytes, -memory)
@@ -301,7 +302,8 @@ func (w *watcher) updateGroupLocked() {
 		}
 	}
 	if !w.listed && (len(w.queue) > 0 || w.state == watcherLagging && !w.deferred) {
-		if w.listed = true; len(w.queue) == 0 && g.pacer != nil {
+		w.listed = true
+		if len(w.queue) == 0 && g.pacer != nil {
 			g.untried = append(g.untried, w)
 		} else {
 			g.ready = append(g.ready, w)

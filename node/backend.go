@@ -62,7 +62,8 @@ func (s guardedStore) Write(ctx context.Context, b contract.Batch) {
 	for _, w := range b.Writes {
 		w.Err = s.admit(ctx, b.Mode, w.Request)
 	}
-	if b = b.Pending(); len(b.Writes) > 0 {
+	b = b.Pending()
+	if len(b.Writes) > 0 {
 		s.store.Write(ctx, b)
 		s.node.quota.NoteWrite()
 	}

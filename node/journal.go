@@ -149,7 +149,8 @@ func (j *journal) logOutages(leaderless []uint64) {
 	var began, ended []uint64
 	missed := make(map[uint64]int, len(leaderless))
 	for _, shard := range leaderless {
-		if missed[shard] = j.missed[shard] + 1; missed[shard] == outageReadings {
+		missed[shard] = j.missed[shard] + 1
+		if missed[shard] == outageReadings {
 			began = append(began, shard)
 		}
 	}

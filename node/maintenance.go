@@ -66,7 +66,8 @@ func (m maintenance) OwnKey() []byte {
 		if holdsAny && layout.Shards[r.Shard] == nil {
 			continue
 		}
-		if key = r.Keys.Start; !slices.Contains(leaderless, r.Shard) {
+		key = r.Keys.Start
+		if !slices.Contains(leaderless, r.Shard) {
 			break
 		}
 	}

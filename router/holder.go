@@ -177,7 +177,8 @@ type source struct {
 }
 
 func (h servingReplica) changeFeed(c *holder.FeedChange) (id uint64, err error) {
-	if id = c.GetFeed(); id == 0 {
+	id = c.GetFeed()
+	if id == 0 {
 		id = h.holding.feeds.Add(source{watchfeed.NewSource(h.d.Store, h.delivery, &h.history, h.d.want), h.d}, h.timeout)
 	}
 	return id, h.useFeed(id, func(s source) error {

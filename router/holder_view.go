@@ -105,7 +105,8 @@ func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBy
 		if err := addResponse(a, chunk); err != nil {
 			return err
 		}
-		if size += proto.Size(chunk); size >= chunkBytes {
+		size += proto.Size(chunk)
+		if size >= chunkBytes {
 			return errEnough
 		}
 		return nil

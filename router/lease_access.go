@@ -42,21 +42,24 @@ func (r *routing) mayRenew(ctx context.Context, a access, id int64, admit contra
 func (r *routing) leaseErrors(ctx context.Context, c leaseCheck, ids ...int64) []error {
 	errs, owners, holders := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
 	for i, id := range ids {
-		if owners[i], errs[i] = r.lease(id); errs[i] != nil {
+		owners[i], errs[i] = r.lease(id)
+		if errs[i] != nil {
 			return slices.Repeat(errs[i:i+1], len(ids))
 		}
 	}
 	barriers := make(map[dataShard]*error)
 	r.confirmEach(ctx, c, owners, barriers)
 	for i, id := range ids {
-		if errs[i] = *barriers[owners[i]]; errs[i] == nil {
+		errs[i] = *barriers[owners[i]]
+		if errs[i] == nil {
 			holders[i], errs[i] = r.shardsToCheck(ctx, c, owners[i], id)
 		}
 	}
 	r.confirmEach(ctx, c, slices.Concat(holders...), barriers)
 	for i, id := range ids {
 		for _, d := range holders[i] {
-			if errs[i] = cmp.Or(errs[i], *barriers[d]); errs[i] == nil {
+			errs[i] = cmp.Or(errs[i], *barriers[d])
+			if errs[i] == nil {
 				errs[i] = c.everyKey(ctx, d, id, c.users.Write)
 			}
 		}
@@ -102,7 +105,8 @@ func (r *routing) confirmEach(ctx context.Context, c leaseCheck, shards []dataSh
 			continue
 		}
 		err := new(error)
-		if results[d] = err; i < len(shards)-1 {
+		results[d] = err
+		if i < len(shards)-1 {
 			running.Go(func() { *err = r.confirmFor(ctx, c, d) })
 		} else {
 			*err = r.confirmFor(ctx, c, d) // the usual check has one shard, and so starts no goroutine

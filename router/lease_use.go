@@ -48,7 +48,8 @@ func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []
 	// If all commands use the same leases, none can delay another, so the check may wait as long as for a single write.
 	mode, ids := contract.Single, []int64(nil)
 	for i := range commands {
-		if ids = append(ids, commands[i].leases...); !slices.Equal(commands[i].leases, commands[0].leases) {
+		ids = append(ids, commands[i].leases...)
+		if !slices.Equal(commands[i].leases, commands[0].leases) {
 			mode = contract.Grouped
 		}
 	}

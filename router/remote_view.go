@@ -218,7 +218,8 @@ func hashOf(ctx context.Context, v shardView, q *holder.Hash) (h *holder.Hashed,
 		a, err := v.query(ctx, &holder.View{Operation: &holder.View_Hash{Hash: q}})
 		return a.GetHashed(), err
 	case *mvcc.View:
-		if h = new(holder.Hashed); q.GetWhole() {
+		h = new(holder.Hashed)
+		if q.GetWhole() {
 			h.Sum, err = v.Hash()
 		} else {
 			h.Sum, h.CompactRevision, h.Revision, err = v.HashKV(q.GetRevision())

@@ -93,7 +93,8 @@ func (r *Router) unlessRetired(ctx context.Context, shardID uint64, attempt func
 func (r *routing) descendants(shardIDs []uint64) ([]dataShard, error) {
 	if len(shardIDs) > 0 && r.layout.State.Resharded() {
 		var known bool
-		if shardIDs, known = r.layout.State.Descendants(shardIDs...); !known {
+		shardIDs, known = r.layout.State.Descendants(shardIDs...)
+		if !known {
 			return nil, shard.ErrFrozen
 		}
 	}

@@ -79,7 +79,8 @@ func (m *merger) add(p part) error {
 	}
 	if mvcc.InKeyOrder(m.req) && m.req.Limit > 0 {
 		sub.SortOrder, sub.SortTarget = pb.RangeRequest_NONE, pb.RangeRequest_KEY
-		if sub.Limit -= int64(len(m.kvs)); sub.Limit < math.MaxInt64 {
+		sub.Limit -= int64(len(m.kvs))
+		if sub.Limit < math.MaxInt64 {
 			sub.Limit++
 		}
 		sub.CountOnly = m.req.CountOnly || sub.Limit <= 0

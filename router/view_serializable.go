@@ -64,7 +64,8 @@ func (r *routing) resolveAll(ctx context.Context, reads []reading, rev int64) (i
 			if d.Resolved() < rev {
 				d.ResolveWithin(r.published)
 			}
-			if resolved[i] = d.ResolvedOf(read.spans...); resolved[i] >= rev {
+			resolved[i] = d.ResolvedOf(read.spans...)
+			if resolved[i] >= rev {
 				continue
 			}
 		}

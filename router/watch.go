@@ -68,7 +68,8 @@ func (r *Router) NewWatchGroup() *WatchGroup {
 
 func (g *WatchGroup) newFeed(d dataShard, m *mergedWatcher) *feed {
 	f := &feed{g: g, d: d, merged: m}
-	if f.group = d.newWatchers(f.notify); g.stream != nil {
+	f.group = d.newWatchers(f.notify)
+	if g.stream != nil {
 		f.group.Pace(g.stream, &g.r.history)
 	}
 	return f

@@ -64,7 +64,8 @@ func (c *revisionCloser) watch(s dataShard, delta int) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.merged[d] += delta; c.merged[d] == 0 {
+	c.merged[d] += delta
+	if c.merged[d] == 0 {
 		delete(c.merged, d)
 	}
 }
@@ -93,7 +94,8 @@ func (c *revisionCloser) closeAhead(writes *localShard, rev int64) {
 
 // want asks, without waiting, to close an allocated revision for all keys of d. The store wakes its watchers afterwards.
 func (c *revisionCloser) want(d *localShard, rev int64) {
-	if c.resolveLocally(d); d.Resolved() >= rev {
+	c.resolveLocally(d)
+	if d.Resolved() >= rev {
 		return
 	}
 	c.mu.Lock()

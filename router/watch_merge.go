@@ -184,7 +184,8 @@ func (m *mergedWatcher) take(rev int64) (mvcc.WatchBatch, bool) {
 			e := p.buffered[0]
 			size += eventBytes(e)
 			b.Events = append(b.Events, e)
-			if p.buffered, p.positions = p.buffered[1:], p.positions[1:]; len(p.buffered) == 0 {
+			p.buffered, p.positions = p.buffered[1:], p.positions[1:]
+			if len(p.buffered) == 0 {
 				p.buffer(nil)
 			}
 		}

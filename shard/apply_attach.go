@@ -51,11 +51,13 @@ func cutVerdicts(src []byte) (verdicts []verdict, rest []byte, err error) {
 	src = src[n:]
 	for range count {
 		var v verdict
-		if v.id, n = binary.Varint(src); n <= 0 {
+		v.id, n = binary.Varint(src)
+		if n <= 0 {
 			return nil, nil, errBadVerdicts
 		}
 		src = src[n:]
-		if v.incarnation, n = binary.Uvarint(src); n <= 0 {
+		v.incarnation, n = binary.Uvarint(src)
+		if n <= 0 {
 			return nil, nil, errBadVerdicts
 		}
 		src = src[n:]

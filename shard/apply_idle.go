@@ -44,7 +44,8 @@ func (r *dataRun) unregister(payload []byte) error {
 	shards := make([]uint64, count)
 	for i := range shards {
 		payload = payload[n:]
-		if shards[i], n = binary.Uvarint(payload); n <= 0 {
+		shards[i], n = binary.Uvarint(payload)
+		if n <= 0 {
 			return errBadUnregister
 		}
 	}

@@ -70,7 +70,8 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 	}
 	positions := &r.d.scratch.positions
 	for _, s := range spans {
-		if keys.FillPositions(positions, s); !r.shape.Owned.Covers(*positions) {
+		keys.FillPositions(positions, s)
+		if !r.shape.Owned.Covers(*positions) {
 			return false
 		}
 	}

@@ -61,7 +61,8 @@ func cutChecks(src []byte) (g *Guard, verdicts []verdict, rest []byte, err error
 		return nil, nil, nil, errBadChecks
 	}
 	guarded := src[0] == 1
-	if src = src[1:]; guarded {
+	src = src[1:]
+	if guarded {
 		var read Guard
 		if read, src, err = cutGuard(src); err != nil {
 			return nil, nil, nil, err

@@ -158,7 +158,8 @@ func (r *guardReader) cut(src []byte) (Guard, []byte, error) {
 // cutGuardLeases decodes a Guard's epoch and appends its lease IDs to leases. If it has any, Writable follows in rest.
 func cutGuardLeases(src []byte, leases []int64) (g Guard, rest []byte, err error) {
 	var n int
-	if g.Epoch, n = binary.Uvarint(src); n <= 0 {
+	g.Epoch, n = binary.Uvarint(src)
+	if n <= 0 {
 		return Guard{}, nil, errBadGuard
 	}
 	src = src[n:]

@@ -34,7 +34,8 @@ func selectNodes(state *system.State, words []string) (nodes []uint64, _ error) 
 		found := false
 		for _, n := range state.Nodes {
 			matches := word != "" && (n.Name == word || n.Zone == word || n.ID == id)
-			if found = found || matches; matches && !slices.Contains(nodes, n.ID) {
+			found = found || matches
+			if matches && !slices.Contains(nodes, n.ID) {
 				nodes = append(nodes, n.ID)
 			}
 		}

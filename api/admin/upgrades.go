@@ -48,7 +48,8 @@ func (u *upgrades) FinalizeUpgrade(ctx context.Context, _ *latchkeyv1.FinalizeUp
 		if err != nil || target == status.GetClusterVersion() {
 			return err
 		}
-		if status = u.askAll(ctx, target); status.GetClusterVersion() < target {
+		status = u.askAll(ctx, target)
+		if status.GetClusterVersion() < target {
 			return errFinalizeCut
 		}
 		return nil

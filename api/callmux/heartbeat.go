@@ -46,7 +46,8 @@ func (w *writer) rest() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	left := idleHeartbeatInterval - time.Since(w.lastHeartbeat)
-	if w.resting = len(w.calls) == 0 && left > 0; w.resting {
+	w.resting = len(w.calls) == 0 && left > 0
+	if w.resting {
 		w.heartbeatDue.Reset(left)
 	}
 	return w.resting

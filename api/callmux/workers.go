@@ -40,7 +40,8 @@ func (w *workers) start(job func()) {
 
 func (w *workers) work(next chan func()) {
 	for job := range next {
-		if job(); !w.rest(next) {
+		job()
+		if !w.rest(next) {
 			return
 		}
 	}
@@ -53,7 +54,8 @@ func (w *workers) rest(next chan func()) bool {
 	if w.closed {
 		return false
 	}
-	if w.idle = append(w.idle, next); w.trimmer == nil {
+	w.idle = append(w.idle, next)
+	if w.trimmer == nil {
 		w.trimmer = time.AfterFunc(trimInterval, w.trim)
 	}
 	return true
@@ -63,7 +65,8 @@ func (w *workers) rest(next chan func()) bool {
 func (w *workers) trim() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.endLocked(w.unused); len(w.idle) == 0 {
+	w.endLocked(w.unused)
+	if len(w.idle) == 0 {
 		w.trimmer = nil
 	} else {
 		w.trimmer.Reset(trimInterval)
@@ -80,7 +83,8 @@ func (w *workers) endLocked(oldest int) {
 
 func (w *workers) close() {
 	w.mu.Lock()
-	if w.closed = true; w.trimmer != nil {
+	w.closed = true
+	if w.trimmer != nil {
 		w.trimmer.Stop()
 	}
 	w.endLocked(len(w.idle))

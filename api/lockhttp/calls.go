@@ -42,7 +42,8 @@ func (h *Handler) acquire(ctx context.Context, r *acquireJSON) (int, any, error)
 func (h *Handler) renew(ctx context.Context, r *renewJSON) (int, any, error) {
 	m := &latchkeyv1.RenewRequest{LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken}
 	if r.ExtendTimeMS != nil {
-		if m.ExtendTimeMs = *r.ExtendTimeMS; m.ExtendTimeMs == 0 {
+		m.ExtendTimeMs = *r.ExtendTimeMS
+		if m.ExtendTimeMs == 0 {
 			return 0, nil, &lock.FieldError{Field: "extend_time_ms", Reason: "must be above 0"}
 		}
 	}

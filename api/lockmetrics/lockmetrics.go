@@ -177,7 +177,8 @@ func (m *Metrics) LeaseExpired(lease int64, shared bool) {
 
 func (m *Metrics) forgetLocked(e entry) {
 	delete(m.holds, e)
-	if m.perLease[e.lease]--; m.perLease[e.lease] == 0 {
+	m.perLease[e.lease]--
+	if m.perLease[e.lease] == 0 {
 		delete(m.perLease, e.lease)
 	}
 }

@@ -67,7 +67,8 @@ func (p *partial) room() *round {
 		return nil
 	}
 	r := &p.rounds[0]
-	if r.size++; r.ends == nil {
+	r.size++
+	if r.ends == nil {
 		r.ends, r.measured, r.expired = make(map[entry][]end), make(map[int64][]time.Time), make(map[int64]time.Time)
 	}
 	return r

@@ -114,7 +114,8 @@ func (e *exporter) message(bucket string, key []byte, m proto.Message) error {
 
 func (e *exporter) put(bucket string, key, value []byte) error {
 	e.pending = append(e.pending, exported{[]byte(bucket), key, value})
-	if e.bytes += len(value); e.bytes < exportBytes && len(e.pending) < exportRecords {
+	e.bytes += len(value)
+	if e.bytes < exportBytes && len(e.pending) < exportRecords {
 		return nil
 	}
 	return e.flush()

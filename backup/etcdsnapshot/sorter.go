@@ -46,12 +46,14 @@ type record struct {
 // add retains both slices.
 func (s *sorter) add(key, value []byte) error {
 	s.pending = append(s.pending, record{key, value, len(s.pending)})
-	if s.bytes += len(key) + len(value) + recordOverhead; s.bytes < s.limit {
+	s.bytes += len(key) + len(value) + recordOverhead
+	if s.bytes < s.limit {
 		return nil
 	}
 	s.bytes = 0
 	if s.file == nil {
-		if s.file, _ = os.CreateTemp(s.dir, "latchkey-sort-"); s.file == nil {
+		s.file, _ = os.CreateTemp(s.dir, "latchkey-sort-")
+		if s.file == nil {
 			return nil // a container may have no writable directory
 		}
 		s.unlinked = os.Remove(s.file.Name()) == nil // Windows refuses this

@@ -131,7 +131,8 @@ func Recover(ctx context.Context, directories []Directory, o Options) (*Recovere
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		if <-built; err == nil {
+		<-built
+		if err == nil {
 			_ = r.Close() // the caller gets the cause
 		}
 	}()

@@ -30,7 +30,8 @@ func FirstRevision(now time.Time, above int64) (rev int64, fromClock bool) {
 	if above < DigitLimit {
 		rev = (rev - epochMicros) / (1_000_000 / RevisionsPerSecond)
 	}
-	if rev = min(rev, maxClockRevision); rev > above {
+	rev = min(rev, maxClockRevision)
+	if rev > above {
 		return rev, true
 	}
 	return above + fallbackBump, false

@@ -74,7 +74,8 @@ func rankComplete(ctx context.Context, s Store) (map[uint64][]Candidate, error) 
 	}
 	ranked := make(map[uint64][]Candidate)
 	for cluster, entries := range clusters {
-		if entries = slices.DeleteFunc(entries, func(e Entry) bool { return !e.Complete }); len(entries) > 0 {
+		entries = slices.DeleteFunc(entries, func(e Entry) bool { return !e.Complete })
+		if len(entries) > 0 {
 			ranked[cluster] = Rank(ctx, s, entries, nil)
 		}
 	}
@@ -120,7 +121,8 @@ func readHeaders(ctx context.Context, s Store, entries []Entry, previous []Candi
 		}
 		slots <- struct{}{}
 		reading.Go(func() {
-			if all[i] = readHeader(ctx, s, e); errors.Is(all[i].Err, errTimeout) {
+			all[i] = readHeader(ctx, s, e)
+			if errors.Is(all[i].Err, errTimeout) {
 				cancel(errTimeout) // do not wait again for each remaining backup
 			}
 			<-slots
@@ -140,7 +142,8 @@ func readHeader(ctx context.Context, s Store, e Entry) Candidate {
 		},
 		Key: func(*mvccpb.KeyValue) error { return errHeaderRead },
 	})
-	if c.Revision = max(summary.Revision, 0); !errors.Is(err, errHeaderRead) {
+	c.Revision = max(summary.Revision, 0)
+	if !errors.Is(err, errHeaderRead) {
 		c.Err = err
 	}
 	return c

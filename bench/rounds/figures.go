@@ -319,7 +319,8 @@ func choose(groups []group, only string) (chosen []group, err error) {
 				kept = append(kept, f)
 			}
 		}
-		if g.figures = kept; len(kept) > 0 {
+		g.figures = kept
+		if len(kept) > 0 {
 			chosen = append(chosen, g)
 		}
 	}

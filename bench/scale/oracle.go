@@ -88,7 +88,8 @@ func (c *cluster) oracleProcess(ctx context.Context) (pid int, _ error) {
 				first = status.Header.MemberId
 			}
 			if status.Leader == status.Header.MemberId {
-				if pid = n.PID(); pid == 0 {
+				pid = n.PID()
+				if pid == 0 {
 					_, _ = c.clients[i].MoveLeader(ctx, first) // the next poll shows the result
 				}
 				break

@@ -23,7 +23,8 @@ func normalize(root *cobra.Command, args []string) []string {
 	for i := 1; i < len(args); i++ {
 		switch arg := args[i]; {
 		case arg == "--":
-			if i++; i < len(args) {
+			i++
+			if i < len(args) {
 				words = append(words, args[i])
 			}
 		case !isFlag(arg):
@@ -41,7 +42,8 @@ func normalize(root *cobra.Command, args []string) []string {
 				}
 			}
 			if f := cmd.Flag(name); f != nil && f.NoOptDefVal == "" {
-				if i++; i == len(args) {
+				i++
+				if i == len(args) {
 					return []string{args[0], "--" + name} // cobra reports the missing value
 				}
 				name += "=" + args[i]

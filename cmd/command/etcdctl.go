@@ -91,7 +91,8 @@ func leadingFlags(args []string) (n int) {
 		if f == nil {
 			break
 		}
-		if n++; !strings.Contains(arg, "=") && f.NoOptDefVal == "" {
+		n++
+		if !strings.Contains(arg, "=") && f.NoOptDefVal == "" {
 			n++
 		}
 	}

@@ -82,7 +82,8 @@ func newestIn(ctx context.Context, in store.Store, at backup.Location) (name str
 		name = ranked[0].Name()
 		choices = append(choices, at.Join(name).String())
 	}
-	switch slices.Sort(choices); len(choices) {
+	slices.Sort(choices)
+	switch len(choices) {
 	case 0:
 		return "", fmt.Errorf("%s is not a readable file, and holds no verified scheduled backup", at)
 	case 1:

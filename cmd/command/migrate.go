@@ -76,7 +76,8 @@ func (m *migrator) run(ctx context.Context, path string, s Streams) error {
 		return explainFailure(ctx, migrate.Run(ctx, config))
 	}
 	forecast, err := migrate.Rehearse(ctx, config, migrate.Rehearsal{Restore: restoreQuietly, Switch: m.switchTime})
-	if progress.stop(); err != nil {
+	progress.stop()
+	if err != nil {
 		return explainFailure(ctx, err)
 	}
 	return printForecast(s.Out, forecast)

@@ -48,7 +48,8 @@ func (p *printer) columns(names ...any) {
 func (p *printer) row(fields ...any) {
 	text := make([]string, len(fields))
 	for i, f := range fields {
-		if text[i] = escape(fmt.Sprint(f)); text[i] == "" {
+		text[i] = escape(fmt.Sprint(f))
+		if text[i] == "" {
 			text[i] = "-"
 		}
 	}

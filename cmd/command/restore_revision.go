@@ -17,7 +17,8 @@ func revisionWarnings(now time.Time, b backup.Summary, bump int64, explicit bool
 	first := max(saved, 1) + 1 + bump
 	if !explicit {
 		var fromClock bool
-		if first, fromClock = restore.FirstRevision(now, first); !fromClock {
+		first, fromClock = restore.FirstRevision(now, first)
+		if !fromClock {
 			warnings = append(warnings, "the restored revision is ahead of the clock, so another restore of this backup may repeat fencing tokens; "+
 				"check the clock, or choose the revision with --bump-revision (see docs/operate/backup.md)")
 		}

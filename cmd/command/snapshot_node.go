@@ -44,7 +44,8 @@ func (c *connection) chooseNode(ctx context.Context, addresses []string) (best *
 					err = failed
 				}
 			case best == nil || best.stale && !node.stale:
-				if best, node = node, best; !best.stale {
+				best, node = node, best
+				if !best.stale {
 					cancel()
 				}
 			}
@@ -53,7 +54,8 @@ func (c *connection) chooseNode(ctx context.Context, addresses []string) (best *
 			}
 		})
 	}
-	if wg.Wait(); best != nil {
+	wg.Wait()
+	if best != nil {
 		return best, nil
 	}
 	return nil, err
@@ -70,7 +72,8 @@ func (c *connection) reach(ctx context.Context) (*snapshotNode, error) {
 	_, err = request(ctx, c, func(ctx context.Context) (*pb.MemberListResponse, error) {
 		return pb.NewClusterClient(etcd.ActiveConnection()).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	})
-	if n.stale = errors.Is(err, errNoAnswer); n.stale {
+	n.stale = errors.Is(err, errNoAnswer)
+	if n.stale {
 		quick, cancel := context.WithTimeout(ctx, diagnosisTime)
 		defer cancel()
 		if n.responds(quick) {
@@ -136,7 +139,8 @@ func (n *snapshotNode) awaitPreparation(ctx context.Context, fail context.Cancel
 			attempt, cancel := n.bounded(ctx)
 			alive := n.responds(attempt)
 			<-attempt.Done()
-			if cancel(); !alive {
+			cancel()
+			if !alive {
 				cause = errNoAnswer
 				break
 			}

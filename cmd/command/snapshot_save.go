@@ -61,7 +61,8 @@ func saveCommand(s Streams, format *outputFormat) *cobra.Command {
 			v.notes = s.synchronized().Err
 			v.progress = showProgress(v.notes)
 			saved, err := v.save(ctx, args[0])
-			if v.progress.stop(); err != nil {
+			v.progress.stop()
+			if err != nil {
 				return explainFailure(ctx, err)
 			}
 			return saved.print(s, v.json || *format == "json")

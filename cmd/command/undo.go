@@ -124,7 +124,8 @@ func (u *undoer) find(ctx context.Context, store *undo.Store, _ string) error {
 		return fmt.Errorf("--limit must be positive; %w", errUsage)
 	}
 	found, total, oldest, err := store.Find(ctx, u.keys[0], u.limit)
-	if u.progress.stop(); err != nil {
+	u.progress.stop()
+	if err != nil {
 		return err
 	}
 	p := newPrinter(u.streams.Out, u.json)
@@ -200,7 +201,8 @@ func (u *undoer) apply(ctx context.Context, store *undo.Store, path string) erro
 	defer func() { _ = f.Close() }() // it was only read
 	count := make(map[undo.Outcome]int)
 	err = store.Apply(ctx, f, u.ignoreCompaction, func(c undo.Change, o undo.Outcome) {
-		if count[o]++; o != undo.Done {
+		count[o]++
+		if o != undo.Done {
 			_, _ = fmt.Fprintln(u.streams.Out, o, u.quote(c.Key)) // the exit status reports it too
 		}
 	})

@@ -53,7 +53,8 @@ func usageCommand(s Streams) *cobra.Command {
 }
 
 func (u *usageRanker) run(ctx context.Context, s Streams) error {
-	if u.query.WindowSeconds = int64(math.Ceil(u.since.Seconds())); len(u.keys) > 0 {
+	u.query.WindowSeconds = int64(math.Ceil(u.since.Seconds()))
+	if len(u.keys) > 0 {
 		u.query.Prefix = u.keys[0]
 	}
 	etcd, err := u.open(ctx)
@@ -62,14 +63,17 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 	}
 	defer func() { _ = etcd.Close() }()
 	progress := showProgress(s.Err)
-	if progress.set("scanning the store, which may take up to four minutes"); u.query.WritesOnly {
+	progress.set("scanning the store, which may take up to four minutes")
+	if u.query.WritesOnly {
 		progress.set("waiting for the nodes' counts of writes")
 	}
 	report, err := u.fetch(ctx, latchkeyv1.NewUsageClient(etcd.ActiveConnection()))
-	if progress.stop(); err != nil {
+	progress.stop()
+	if err != nil {
 		return explainShardError(err)
 	}
-	if u.out = newPrinter(s.Out, u.json); u.json {
+	u.out = newPrinter(s.Out, u.json)
+	if u.json {
 		u.out.encode(admin.UsageOf(report))
 		return u.out.flush()
 	}

@@ -53,7 +53,8 @@ func NewGroups(r *Report, seed uint64, clients []*clientv3.Client) *Groups {
 		// Other keys have a slash behind their letter, which lies between these two signs.
 		g := &group{start: fmt.Sprintf("%c~", at-1), end: fmt.Sprintf("%c/", at), writer: clients[i%len(clients)]}
 		for k := range g.keys {
-			if g.keys[k] = fmt.Sprintf("%c~%d", at-1, k); k >= groupKeys/2 {
+			g.keys[k] = fmt.Sprintf("%c~%d", at-1, k)
+			if k >= groupKeys/2 {
 				g.keys[k] = fmt.Sprintf("%c!%d", at, k)
 			}
 		}

@@ -122,7 +122,8 @@ func (m *Mutexes) turn(ctx context.Context, s *concurrency.Session, lock *mutexL
 	try, cancel := context.WithTimeout(ctx, attempt)
 	err := mutex.Lock(try)
 	cancel()
-	if m.note(ctx, err); err != nil {
+	m.note(ctx, err)
+	if err != nil {
 		return
 	}
 	if n := lock.inside.Add(1); n != 1 {

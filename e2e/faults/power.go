@@ -29,7 +29,8 @@ func (n *Node) CutPower() error {
 		return err
 	}
 	err := command("mount", "-o", "loop,noatime", k.image, k.mount)
-	if k.mounted = err == nil; k.mounted && k.sync != nil {
+	k.mounted = err == nil
+	if k.mounted && k.sync != nil {
 		k.sync, err = syncfs.Mount(filepath.Join(k.mount, "data"), k.data)
 	}
 	return err

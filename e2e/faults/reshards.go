@@ -112,7 +112,8 @@ func (w *Reshards) choose(ctx context.Context, c *clientv3.Client) (keys [][]byt
 		if merge && i == 0 {
 			continue
 		}
-		if at = i; old(i) && (!merge || old(i-1)) {
+		at = i
+		if old(i) && (!merge || old(i-1)) {
 			break
 		}
 	}

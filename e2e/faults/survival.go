@@ -93,7 +93,8 @@ func (s *LeaseSurvival) during(ctx context.Context, n *Nemesis, kind string, beg
 	if kind == ShardOutage {
 		n.Report.outages.Add(int64(survivalFault + attempt))
 	}
-	if timing.Sleep(ctx, survivalFault); ctx.Err() != nil {
+	timing.Sleep(ctx, survivalFault)
+	if ctx.Err() != nil {
 		return nil // the run ended, and a shorter fault proves nothing
 	}
 	probe, cancel := context.WithTimeout(context.WithoutCancel(ctx), attempt)

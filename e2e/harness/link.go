@@ -131,7 +131,8 @@ func closeAll(all ...io.Closer) {
 func (k *Link) SetCut(cut bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.cut = cut; cut {
+	k.cut = cut
+	if cut {
 		k.resetLocked()
 	}
 }

@@ -123,7 +123,8 @@ func (w *Write) Done() bool { return w.Result != nil || w.Err != nil }
 
 // Finish sets the outcome.
 func (w *Write) Finish(result any, err error) {
-	if w.Err = err; err == nil {
+	w.Err = err
+	if err == nil {
 		w.Result = result
 	}
 }

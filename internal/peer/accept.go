@@ -138,7 +138,8 @@ func (m *Mesh) enter(node uint64) bool {
 func (m *Mesh) leave(node uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.inbound[node]--; m.inbound[node] == 0 {
+	m.inbound[node]--
+	if m.inbound[node] == 0 {
 		delete(m.inbound, node)
 	}
 }

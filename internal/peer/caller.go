@@ -63,7 +63,8 @@ func (m *Mesh) introduce(o *opening, keys []Key) error {
 		o.Hints = append(o.Hints, hint(k.Peer, o.Nonce))
 	}
 	h := m.hello(o.To)
-	if o.New = h.Cluster == 0; o.New || o.Node == 0 {
+	o.New = h.Cluster == 0
+	if o.New || o.Node == 0 {
 		return nil
 	}
 	urls, err := json.Marshal(h.URLs)

@@ -144,7 +144,8 @@ func (h *handshake) receiveProvedBy(keys []Key, as role, v any) (*Key, error) {
 		return nil, err
 	}
 	for _, k := range keys {
-		if before.secret = k.Peer; hmac.Equal(got, before.proof(as)) {
+		before.secret = k.Peer
+		if hmac.Equal(got, before.proof(as)) {
 			h.secret = k.Peer
 			return &k, decodeGreeting(b, v)
 		}

@@ -66,7 +66,8 @@ func (p *pool) add(r route, s *pooled) {
 func (p *pool) remove(r route, s *pooled) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.streams[r] = slices.DeleteFunc(p.streams[r], func(c *pooled) bool { return c == s }); len(p.streams[r]) == 0 {
+	p.streams[r] = slices.DeleteFunc(p.streams[r], func(c *pooled) bool { return c == s })
+	if len(p.streams[r]) == 0 {
 		delete(p.streams, r)
 	}
 }

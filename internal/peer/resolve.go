@@ -93,7 +93,8 @@ func (m *Mesh) startLookup(host string) (l *lookup, cached []string) {
 	n := &m.names
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l = n.running[host]; l != nil {
+	l = n.running[host]
+	if l != nil {
 		return l, n.cached[host]
 	}
 	l = &lookup{done: make(chan struct{})}
@@ -102,7 +103,8 @@ func (m *Mesh) startLookup(host string) (l *lookup, cached []string) {
 		defer close(l.done)
 		ctx, cancel := context.WithTimeout(m.life.Context(), lookupTimeout)
 		defer cancel()
-		if l.ips, l.err = m.cfg.Resolver.LookupHost(ctx, host); l.err == nil && len(l.ips) == 0 {
+		l.ips, l.err = m.cfg.Resolver.LookupHost(ctx, host)
+		if l.err == nil && len(l.ips) == 0 {
 			l.err = errUnknown
 		}
 		n.mu.Lock()

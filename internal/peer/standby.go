@@ -33,7 +33,8 @@ func (m *Mesh) keepStreams(ctx context.Context, node uint64) {
 				failed = true // the host has not started yet, or probeConnections reports the cause
 			}
 		}
-		if backoff = timing.Backoff(backoff, 0, m.cfg.Timeout); !failed {
+		backoff = timing.Backoff(backoff, 0, m.cfg.Timeout)
+		if !failed {
 			backoff = min(backoff, interval)
 		}
 		if !timing.Sleep(ctx, backoff) {
@@ -56,7 +57,8 @@ func (m *Mesh) probeConnections(ctx context.Context, node uint64) {
 		if ctx.Err() != nil || failing == (err != nil) {
 			continue
 		}
-		if failing = err != nil; failing {
+		failing = err != nil
+		if failing {
 			log.Warn("cannot open a new connection to a connected peer; check DNS, peer certificates and firewalls before restarting any node",
 				slog.String("error", err.Error()))
 		} else {

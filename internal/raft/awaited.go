@@ -41,7 +41,8 @@ func (a *awaited) settle(i int, o Outcome) {
 		return
 	}
 	a.outcomes[i] = o
-	if a.left--; a.left == 0 {
+	a.left--
+	if a.left == 0 {
 		close(a.done)
 	}
 }

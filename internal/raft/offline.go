@@ -118,7 +118,8 @@ func OpenOffline(state OfflineState, log *StoppedLog, shardID, replicaID uint64)
 	if err != nil && !log.salvage {
 		return nil, err
 	}
-	if o.damage = cmp.Or(o.damage, err); o.damage != nil {
+	o.damage = cmp.Or(o.damage, err)
+	if o.damage != nil {
 		o.salvage()
 	}
 	o.last = Position{Term: o.end.snapshot.Term, Index: o.end.snapshot.Index}

@@ -149,7 +149,8 @@ func (t *overflowTables) add(r record) error {
 
 func (t *overflowTables) closeTable() error {
 	open := t.open
-	if t.open, t.size = nil, 0; open == nil {
+	t.open, t.size = nil, 0
+	if open == nil {
 		return nil
 	}
 	return open.Close()

@@ -66,7 +66,8 @@ func writeRecords(snap *pebble.Snapshot, prefix []byte, out *bufio.Writer, stop 
 	var buf []byte
 	n := 0
 	for it.First(); it.Valid(); it.Next() {
-		if n++; n%snapshotStopEvery == 0 && stopped(stop) {
+		n++
+		if n%snapshotStopEvery == 0 && stopped(stop) {
 			return sm.ErrSnapshotStopped
 		}
 		key := it.Key()[len(prefix):]

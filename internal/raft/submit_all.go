@@ -16,7 +16,8 @@ func (r *Replica) SubmitAll(ctx context.Context, n int, propose func(i int) (Pro
 	a.init(n)
 	for i := range a.calls {
 		c := &a.calls[i]
-		if c.Proposal, refused[i] = propose(i); refused[i] == nil && len(c.Payload) > MaxPayload {
+		c.Proposal, refused[i] = propose(i)
+		if refused[i] == nil && len(c.Payload) > MaxPayload {
 			refused[i] = ErrRequestTooLarge
 		}
 	}

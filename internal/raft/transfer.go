@@ -183,7 +183,8 @@ func (w *tableWriter) finish(err error) error {
 		return err
 	}
 	// Discard the tables if the disk has filled up meanwhile: concurrent transfers may have counted on the same free space.
-	if w.measuring = w.claim.Squeezed(); w.measuring {
+	w.measuring = w.claim.Squeezed()
+	if w.measuring {
 		return w.discard()
 	}
 	w.claim.Trim()

@@ -153,7 +153,8 @@ func (t *Ticket) check(a *account, growth usage) (over *ExceededError, doubtful 
 		// Estimates may take only half of the room, so that overwrites do not crowd out writes that fit.
 		return nil, a.overSpace(a.used.plus(pending).plus(pending), growth.plus(growth), t.w.HistoryFloor) != nil
 	}
-	if over = a.overSpace(a.used.plus(pending), growth, t.w.HistoryFloor); over == nil {
+	over = a.overSpace(a.used.plus(pending), growth, t.w.HistoryFloor)
+	if over == nil {
 		return nil, false
 	}
 	return over, t.refreshes == 0 || t.refreshes < maxRefreshes && a.overSpace(a.used, growth, t.w.HistoryFloor) == nil

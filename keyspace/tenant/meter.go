@@ -135,7 +135,8 @@ func (m *meter) expire() bool {
 		return false
 	}
 	maps.DeleteFunc(m.counters, func(_ string, c *counter) bool { return time.Since(c.asked) > meterIdle })
-	if m.closed = len(m.counters) == 0; m.closed {
+	m.closed = len(m.counters) == 0
+	if m.closed {
 		m.replica.Store().ObserveSizes(nil)
 	}
 	return m.closed

@@ -122,7 +122,8 @@ func (e *Enforcer) poll(ctx context.Context, shard uint64, accounts []*account) 
 	defer e.mu.Unlock()
 	for i, a := range accounts {
 		if p := a.parts[shard]; p != nil && p.poll < number {
-			if p.silent = result == nil; !p.silent {
+			p.silent = result == nil
+			if !p.silent {
 				p.used, p.covered, p.poll = result[i], written[i], number
 			}
 			p.remote = remote

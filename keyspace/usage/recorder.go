@@ -80,7 +80,8 @@ func (r *Recorder) Record(user string, key []byte, count, size int64) {
 	for i := range s.levels {
 		next := segment(key)
 		s.levels[i].users.add(parent, name, a)
-		if parent, key = s.levels[i].segments.add(parent, next, a), key[len(next):]; !continues(next) {
+		parent, key = s.levels[i].segments.add(parent, next, a), key[len(next):]
+		if !continues(next) {
 			return
 		}
 	}

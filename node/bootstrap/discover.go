@@ -22,7 +22,8 @@ func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former ui
 	join func(context.Context, datadir.Member) (datadir.Identity, error),
 ) (*datadir.Identity, error) {
 	s := Search{Peers: listed, Join: join, Log: g.mesh.Log}
-	if s.Removed = g.dir.Identity().Successor != ""; s.Removed {
+	s.Removed = g.dir.Identity().Successor != ""
+	if s.Removed {
 		s.Probe = func(ctx context.Context, m datadir.Member) Finding {
 			found, err := g.probe(ctx, m.PeerURLs, peer.NoCluster)
 			if !found.OtherCluster {

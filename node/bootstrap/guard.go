@@ -221,7 +221,8 @@ func (g *Guard) refuse(verdicts []verdict) error {
 		if v.stance != objects {
 			continue
 		}
-		if objectors = append(objectors, v.peer.ID); first == nil {
+		objectors = append(objectors, v.peer.ID)
+		if first == nil {
 			first = v.objection
 		}
 	}

@@ -79,7 +79,8 @@ func (g *Guard) survey(ctx context.Context) []verdict {
 		probing.Go(func() {
 			first := g.judge(ctx, m)
 			unjudged.Done()
-			if verdicts[i] = g.refresh(ctx, first); verdicts[i].stance == admits {
+			verdicts[i] = g.refresh(ctx, first)
+			if verdicts[i].stance == admits {
 				cancel()
 			}
 		})

@@ -71,7 +71,8 @@ func (g *Guard) Called(c peer.Caller) {
 	if !e.open {
 		return
 	}
-	if e.calls++; e.caller == "" {
+	e.calls++
+	if e.caller == "" {
 		e.caller = fmt.Sprintf("node %x at %s", c.Node, c.Remote)
 	}
 	e.known.Called = e.known.Called || trusted
@@ -166,7 +167,8 @@ func (g *Guard) watchBackups(ctx context.Context) (stop func()) {
 			if ctx.Err() != nil {
 				return
 			}
-			if g.noteBackups(found, err); found.Name != "" {
+			g.noteBackups(found, err)
+			if found.Name != "" {
 				return
 			}
 			timing.Sleep(ctx, relistPause)
@@ -187,7 +189,8 @@ func (g *Guard) noteBackups(found Backups, err error) {
 	e := &g.evidence
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	switch e.backups = ""; {
+	e.backups = ""
+	switch {
 	case err == nil && found.Unverified != "" && g.autoRestore:
 		e.backups = "--backup-url has only backups without a .sha256 file, such as " + found.Unverified + "; add those files, restore by hand, or delete the backups"
 	case missing && g.autoRestore && !g.allowEmpty:

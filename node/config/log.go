@@ -51,7 +51,8 @@ func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, *Outputs, erro
 			}
 			w, files = f, append(files, f)
 		}
-		if all = append(all, w); !isStderr(name) && !sameFile(w, stderr) {
+		all = append(all, w)
+		if !isStderr(name) && !sameFile(w, stderr) {
 			beside = append(beside, w)
 		}
 	}

@@ -114,7 +114,8 @@ func (r *Ring) survey(ctx context.Context, c Cluster, sole bool) error {
 		}
 	}
 	asking.Wait()
-	if obstacles = slices.DeleteFunc(obstacles, func(s string) bool { return s == "" }); len(obstacles) > 0 {
+	obstacles = slices.DeleteFunc(obstacles, func(s string) bool { return s == "" })
+	if len(obstacles) > 0 {
 		slices.Sort(obstacles)
 		return errors.New(strings.Join(obstacles, ", "))
 	}

@@ -40,7 +40,8 @@ func (r *Ring) Seal(proved string) ([]byte, error) {
 	}
 	k := *r.keyring.Load()
 	// An unstored offer would raise the node's directory format before the cluster version allows that.
-	if k.Offered = nil; k.Current != r.wanted && !r.unstored.Load() {
+	k.Offered = nil
+	if k.Current != r.wanted && !r.unstored.Load() {
 		k.Offered = []datadir.Secret{r.wanted}
 	}
 	plain, err := json.Marshal(k)

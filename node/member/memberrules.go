@@ -133,7 +133,8 @@ func (r *memberRules) mayOverlap(id uint64) error {
 			if replica == h.Joining || !r.state.MayVote(shardID, node) {
 				continue
 			}
-			if voters++; node != id && !r.state.Nodes[node].Leaving && r.reached(node, false) {
+			voters++
+			if node != id && !r.state.Nodes[node].Leaving && r.reached(node, false) {
 				staying++
 			}
 		}

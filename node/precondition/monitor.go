@@ -71,7 +71,8 @@ func (m *Monitor) Set(log *slog.Logger, p vitals.Precondition, err error) {
 	if m.unmet == nil {
 		m.unmet = make(map[vitals.Precondition]string)
 	}
-	if m.unmet[p] = reason; err == nil {
+	m.unmet[p] = reason
+	if err == nil {
 		delete(m.unmet, p)
 	}
 	m.mu.Unlock()

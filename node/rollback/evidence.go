@@ -25,7 +25,8 @@ func list(ctx context.Context, s store.Store) (catalog, error) {
 	defer cancel()
 	clusters, err := store.Catalog(ctx, s)
 	for id, entries := range clusters {
-		if clusters[id] = slices.DeleteFunc(entries, func(e store.Entry) bool { return !e.Complete }); len(clusters[id]) == 0 {
+		clusters[id] = slices.DeleteFunc(entries, func(e store.Entry) bool { return !e.Complete })
+		if len(clusters[id]) == 0 {
 			delete(clusters, id)
 		}
 	}
@@ -76,7 +77,8 @@ func (c catalog) examine(ctx context.Context, s store.Store, self uint64, at pos
 		newest := backups[0].Revision
 		if backups[0].Err != nil || newest > limit {
 			var passed bool
-			if newest, passed = restore.FirstRevision(c.last(other), at.current); !passed {
+			newest, passed = restore.FirstRevision(c.last(other), at.current)
+			if !passed {
 				continue
 			}
 		}

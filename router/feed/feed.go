@@ -120,7 +120,8 @@ func (f *Feed) run(ctx context.Context) {
 		if conn, err := f.c.Connect(ctx); err == nil {
 			pause = reconnectPause
 			s := session{f: f, conn: conn, patience: patience}
-			if patience = 2; errors.Is(s.run(ctx), errTimeout) {
+			patience = 2
+			if errors.Is(s.run(ctx), errTimeout) {
 				patience = min(2*s.patience, maxPatience)
 			}
 		}

@@ -89,7 +89,8 @@ func (w *watcher) receive(b mvcc.WatchBatch) {
 		return
 	}
 	b.ID = w.id
-	if w.queue = append(w.queue, b); len(w.queue) == 1 {
+	w.queue = append(w.queue, b)
+	if len(w.queue) == 1 {
 		w.g.ready = append(w.g.ready, w)
 		w.g.notify()
 	}

@@ -94,7 +94,8 @@ func (g *Group) charge(e *mvccpb.Event, delta int) {
 			memory += eventBytes(e)
 		}
 	}
-	if g.bytes += delta * bytes; g.pacer != nil {
+	g.bytes += delta * bytes
+	if g.pacer != nil {
 		g.pacer.Charge(delta*eventBytes(e), delta*memory)
 	}
 }
@@ -102,7 +103,8 @@ func (g *Group) charge(e *mvccpb.Event, delta int) {
 // addReference changes an event's count, and reports whether that was its first or last reference.
 func addReference(counts map[*mvccpb.Event]int, e *mvccpb.Event, delta int) bool {
 	before := counts[e]
-	if counts[e] = before + delta; before+delta == 0 {
+	counts[e] = before + delta
+	if before+delta == 0 {
 		delete(counts, e)
 	}
 	return before == 0 || before+delta == 0

@@ -267,7 +267,8 @@ func (l *Locator) dropLocked(node uint64) {
 func (l *Locator) Begin() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.calls++; !l.watching {
+	l.calls++
+	if !l.watching {
 		l.watching = true
 		time.AfterFunc(l.c.Election/4, l.watch)
 	}
@@ -283,7 +284,8 @@ func (l *Locator) End() {
 func (l *Locator) watch() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.watching = l.calls > 0; !l.watching {
+	l.watching = l.calls > 0
+	if !l.watching {
 		return
 	}
 	if time.Since(l.heard) >= l.c.Election/4 {

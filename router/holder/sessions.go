@@ -88,7 +88,8 @@ func (s *Sessions[T]) removeLocked(id uint64) {
 	}
 	delete(s.open, id)
 	e.timer.Stop()
-	if e.removed = true; e.users == 0 {
+	e.removed = true
+	if e.users == 0 {
 		e.value.Close()
 	}
 }

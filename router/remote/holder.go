@@ -146,7 +146,8 @@ func (e *envelope) fetch(ctx context.Context, node, pieces uint64, whole []byte)
 			cancel()
 			return nil, context.Cause(ctx)
 		}
-		if more = r.bool(); err != nil || r.done() != nil {
+		more = r.bool()
+		if err != nil || r.done() != nil {
 			return nil, peer.ErrLost // the wrapped call has been carried out
 		}
 		whole = append(whole, r.rest...)

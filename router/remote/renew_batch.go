@@ -14,7 +14,8 @@ func (l *remoteLeader) RenewBatch(ctx context.Context, epoch contract.AuthEpoch,
 	if err != nil {
 		return nil, err
 	}
-	if ttls = list(&r, r.count(1), r.varint); r.done() != nil || len(ttls) != len(ids) {
+	ttls = list(&r, r.count(1), r.varint)
+	if r.done() != nil || len(ttls) != len(ids) {
 		return nil, errMalformed
 	}
 	return ttls, nil

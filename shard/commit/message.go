@@ -130,7 +130,8 @@ func DecodeDecision(src []byte) (d Decision, err error) {
 	unprepared := r.eitherForm(unpreparedForm)
 	d.ID = r.id()
 	if unprepared {
-		if d.Open = r.uvarint(); d.Open == 0 {
+		d.Open = r.uvarint()
+		if d.Open == 0 {
 			r.fail()
 		}
 	}
@@ -288,7 +289,8 @@ func (r *reader) form() {
 
 // eitherForm is form for what may be of another form, too, and reports whether it is.
 func (r *reader) eitherForm(other byte) (is bool) {
-	if is = len(r.rest) > 0 && r.rest[0] == other; is {
+	is = len(r.rest) > 0 && r.rest[0] == other
+	if is {
 		r.rest = r.rest[1:]
 		return true
 	}

@@ -173,7 +173,8 @@ func (t *Table) endedLocked(c Committed) {
 }
 
 func count(of map[int64]int, id int64, n int) {
-	if of[id] += n; of[id] == 0 {
+	of[id] += n
+	if of[id] == 0 {
 		delete(of, id)
 	}
 }

@@ -41,7 +41,8 @@ func Drive(ctx context.Context, driver string, args []string, measuring func() e
 	var last string
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
-		if last = lines.Text(); last == "measuring" {
+		last = lines.Text()
+		if last == "measuring" {
 			err = errors.Join(err, measuring())
 		} else if progress != nil {
 			err = errors.Join(err, progress(last))

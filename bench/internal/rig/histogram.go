@@ -77,7 +77,8 @@ func (h *Histogram) add(d time.Duration, n int) {
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := int(q * float64(h.count-1))
 	for _, b := range h.buckets {
-		if rank -= b.count; rank < 0 {
+		rank -= b.count
+		if rank < 0 {
 			return b.longest.Round(time.Microsecond)
 		}
 	}

@@ -144,7 +144,8 @@ func (c *cluster) start(ctx context.Context, n *node) error {
 
 // exited schedules the restart of a node, or gives up.
 func (c *cluster) exited(ctx context.Context, n *node) error {
-	if n.failures++; !n.failed() || time.Since(n.started) > startPeriod {
+	n.failures++
+	if !n.failed() || time.Since(n.started) > startPeriod {
 		n.failures = 0
 	}
 	if n.failed() && !c.ready || n.failures == maxFailures {

@@ -101,7 +101,8 @@ func (k *keeper) exchange(ctx context.Context, ids []int64) (answered int, err e
 		if err != nil {
 			return i, err
 		}
-		if k.leases[resp.ID] = (renewal{sent, time.Duration(resp.TTL) * time.Second}); resp.TTL <= 0 {
+		k.leases[resp.ID] = (renewal{sent, time.Duration(resp.TTL) * time.Second})
+		if resp.TTL <= 0 {
 			delete(k.leases, resp.ID)
 		}
 	}

@@ -142,7 +142,8 @@ func (m *migration) run(ctx context.Context, wasFrozen bool) error {
 	}
 	m.Say(fmt.Sprintf("frozen at revision %d with %d keys; restore %s on the new nodes, and then stop all old members at once", m.saved.revision, m.keys, m.Path))
 	stopped, err := m.guard(ctx)
-	if stop(); err == nil {
+	stop()
+	if err == nil {
 		err = m.keeper.outlived(m.attached, stopped)
 	}
 	if err != nil {

@@ -55,7 +55,8 @@ func (s *Store) Apply(ctx context.Context, plan io.ReadSeeker, ignoreCompaction 
 	total, handled := 0, 0
 	var last []byte
 	h, err := readPlan(plan, func(c Change) error {
-		if last, total = c.Key, total+1; total%progressStep == 1 {
+		last, total = c.Key, total+1
+		if total%progressStep == 1 {
 			s.progress(fmt.Sprintf("verifying the plan: %d changes", total))
 		}
 		return ctx.Err()

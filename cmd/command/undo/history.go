@@ -92,7 +92,8 @@ func (h *history) replay(ctx context.Context, r *pb.WatchCreateRequest, until in
 		}
 		done = !resp.Canceled && len(resp.Events) == 0 && resp.Header.GetRevision() >= until
 		for _, e := range resp.Events {
-			if done = e.Kv.ModRevision > until; !done {
+			done = e.Kv.ModRevision > until
+			if !done {
 				visit(e)
 			}
 		}
@@ -135,7 +136,8 @@ func (s *Store) Find(ctx context.Context, prefix []byte, limit int) (found []Del
 	defer h.close()
 	read := 0
 	count := func(e *mvccpb.Event) {
-		if read++; read%progressStep == 0 {
+		read++
+		if read%progressStep == 0 {
 			s.progress(fmt.Sprintf("reading the history: %d deleted keys up to revision %d of %d", read, e.Kv.ModRevision, now.Revision))
 		}
 		if e.PrevKv == nil || leased(e.PrevKv) || e.PrevKv.CreateRevision == e.Kv.ModRevision { // a force-release puts and deletes its reason at once

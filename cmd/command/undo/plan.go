@@ -112,7 +112,8 @@ func (s *Store) Plan(ctx context.Context, w io.Writer, r Request, show func(Chan
 	s.progress("reading the keys")
 	compared := 0
 	err = join(r, s.scan(ctx, r.Prefix, now.Revision), func(was, is *mvccpb.KeyValue) error {
-		if compared++; compared%progressStep == 0 {
+		compared++
+		if compared%progressStep == 0 {
 			s.progress(fmt.Sprintf("compared %d keys", compared))
 		}
 		c, differs := difference(was, is)

@@ -47,7 +47,8 @@ func (v *supervisor) awaitFailure(ctx context.Context, s *Store, probe *pb.Range
 		if !timing.Sleep(ctx, s.timeout) {
 			return ctx.Err()
 		}
-		if silent++; v.heard.Swap(false) {
+		silent++
+		if v.heard.Swap(false) {
 			silent = 0
 		} else if _, err := s.get(ctx, probe, anySize); err != nil {
 			return err

@@ -45,7 +45,8 @@ func newTombstones(s *Store, base int64, end []byte, ignoreCompaction bool) *tom
 func (t *tombstones) visitDeleted(ctx context.Context, batch keys.Span, wanted map[string]bool, until int64, visit func(key string)) error {
 	if t.remembered != nil {
 		err := t.replayFrom(ctx, &t.next, keys.Span{Start: batch.Start, End: t.end}, until, func(key []byte) {
-			if t.room -= len(key) + rememberedOverhead; t.room >= 0 {
+			t.room -= len(key) + rememberedOverhead
+			if t.room >= 0 {
 				t.remembered[string(key)] = true
 			}
 		})

@@ -59,7 +59,8 @@ func Serve(t *testing.T) (endpoint string) {
 		t.Fatalf("%v; install .ci/conda-integration-packages", err)
 	}
 	t.Cleanup(func() {
-		if _ = weed.Wait(); t.Failed() {
+		_ = weed.Wait()
+		if t.Failed() {
 			t.Logf("log of SeaweedFS:\n%s", &log)
 		}
 	})

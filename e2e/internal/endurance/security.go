@@ -34,7 +34,8 @@ func (c *Cluster) securityFlags() []string {
 func (c *Cluster) issue(name, subject string, extensions ...string) {
 	cmd := exec.CommandContext(c.t.Context(), "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
 		"-subj", subject, "-keyout", name+".key", "-out", name+".crt")
-	if cmd.Dir = c.dir; name != "ca" {
+	cmd.Dir = c.dir
+	if name != "ca" {
 		cmd.Args = append(cmd.Args, "-CA", "ca.crt", "-CAkey", "ca.key")
 	}
 	for _, extension := range extensions {

@@ -95,7 +95,8 @@ func (b *Budget) TryAcquireEach(ctx context.Context, n int64) (Grant, bool) {
 		return Grant{}, false
 	}
 	others, ok := b.TryAcquire(ctx, n-1)
-	if first.n += others.n; !ok {
+	first.n += others.n
+	if !ok {
 		first.Release()
 	}
 	return first, ok

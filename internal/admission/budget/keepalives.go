@@ -81,7 +81,8 @@ func (s *KeepaliveStream) add(lease int64, n int) {
 	k := s.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.leases[lease] += int32(n); k.leases[lease] == 0 {
+	k.leases[lease] += int32(n)
+	if k.leases[lease] == 0 {
 		delete(k.leases, lease)
 	}
 	l := k.accounts[s.account]
@@ -89,7 +90,8 @@ func (s *KeepaliveStream) add(lease int64, n int) {
 		l.streams += n
 	}
 	s.pending, l.pending, k.pending = s.pending+n, l.pending+n, k.pending+n
-	if k.accounts[s.account] = l; l.pending == 0 {
+	k.accounts[s.account] = l
+	if l.pending == 0 {
 		delete(k.accounts, s.account)
 	}
 }

@@ -100,7 +100,8 @@ func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
 	}
 	w := &waiter{holder: h, n: n, done: make(chan struct{})}
 	w.at = h.queue.PushBack(w)
-	if h.add(0, 1); h.queued == 1 {
+	h.add(0, 1)
+	if h.queued == 1 {
 		p.insert(h)
 	}
 	p.waits++
@@ -123,7 +124,8 @@ func (p *pool) holderOf(client Client) *holder {
 	p.clock++
 	h.client, h.account, h.turn = client, &h.load, p.clock
 	if client.User != "" {
-		if h.account = p.users[client.User]; h.account == nil {
+		h.account = p.users[client.User]
+		if h.account == nil {
 			h.account = &load{turn: p.clock}
 			p.users[client.User] = h.account
 		}
@@ -184,10 +186,12 @@ func (p *pool) insert(h *holder) {
 // move puts a waiting client in its new place, or removes it if it no longer waits.
 func (p *pool) move(h *holder) {
 	i := slices.Index(p.waiting, h)
-	if p.waiting = slices.Delete(p.waiting, i, i+1); h.queued > 0 {
+	p.waiting = slices.Delete(p.waiting, i, i+1)
+	if h.queued > 0 {
 		p.insert(h)
 	}
-	if p.unsorted++; p.unsorted >= shortlist && len(p.waiting) > shortlist {
+	p.unsorted++
+	if p.unsorted >= shortlist && len(p.waiting) > shortlist {
 		p.unsorted = 0
 		slices.SortFunc(p.waiting, (*holder).compare)
 	}
@@ -227,7 +231,8 @@ func (p *pool) grant(h *holder, n int64) Grant {
 func (p *pool) release(h *holder, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if h.add(-n, 0); h.queued > 0 {
+	h.add(-n, 0)
+	if h.queued > 0 {
 		p.move(h)
 	}
 	p.forget(h)

@@ -87,7 +87,8 @@ func (n *Node) add(s *Stream) {
 func (n *Node) remove(s *Stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if delete(n.streams, s); s.siblings.Add(-1) == 0 {
+	delete(n.streams, s)
+	if s.siblings.Add(-1) == 0 {
 		delete(n.accounts, budget.ClientOf(s.life.Context()).Account())
 		n.clients.Add(-1)
 	}
@@ -113,7 +114,8 @@ func (n *Node) acquire(ctx context.Context, bytes int64) (budget.Grant, error) {
 func (n *Node) addWaiting(delta int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.waiting += delta; n.waiting > 0 && !n.checking {
+	n.waiting += delta
+	if n.waiting > 0 && !n.checking {
 		n.checking = true
 		time.AfterFunc(stallTick, n.checkStalls)
 	}
@@ -124,7 +126,8 @@ func (n *Node) addWaiting(delta int) {
 func (n *Node) checkStalls() {
 	var stalled []Conn
 	n.mu.Lock()
-	if n.checking = n.waiting > 0; n.checking {
+	n.checking = n.waiting > 0
+	if n.checking {
 		for s := range n.streams {
 			if s.conn != nil && s.holdsMemory() && s.stall.check(s.sends.Load(), s.conn.Written(), s.conn.Encoding()) {
 				stalled = append(stalled, s.conn)
@@ -151,7 +154,8 @@ func (s *stall) check(sends, written int64, encoding bool) bool {
 		*s = stall{sends: sends, written: written}
 		return false
 	}
-	if s.idle++; encoding || written-s.written >= minProgress {
+	s.idle++
+	if encoding || written-s.written >= minProgress {
 		s.idle = 0
 	}
 	s.ticks, s.written = s.ticks+1, written

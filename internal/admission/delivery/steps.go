@@ -75,7 +75,8 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 			*grant, reserved = s.node.events.TryAcquire(s.life.Context(), stepBytes)
 		}
 		bytes, ok := step(!reserved && !s.feed)
-		if turn.Release(); ok {
+		turn.Release()
+		if ok {
 			return bytes, reserved
 		}
 		if wait.granted == nil {
@@ -121,7 +122,8 @@ func (w *memoryWait) abandon() {
 func (s *Stream) setReserved(reserved bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reserved = reserved; reserved && s.interrupt != nil {
+	s.reserved = reserved
+	if reserved && s.interrupt != nil {
 		s.interrupt()
 	}
 }

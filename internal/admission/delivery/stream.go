@@ -137,7 +137,8 @@ func (s *Stream) Roomy() bool {
 
 // Charge adds to the size and the memory of the queued events. Released memory counts until the next Settle.
 func (s *Stream) Charge(bytes, memory int) {
-	if s.queued.Add(int64(bytes)); memory < 0 {
+	s.queued.Add(int64(bytes))
+	if memory < 0 {
 		s.polled.Add(int64(-memory))
 	} else {
 		s.node.queued.Add(int64(memory))

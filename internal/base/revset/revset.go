@@ -51,7 +51,8 @@ func (s *Set) Add(now time.Time, intervals ...Interval) {
 			}
 			merged.Last = max(merged.Last, s.intervals[to].Last)
 		}
-		if s.intervals = slices.Replace(s.intervals, from, to, merged); len(s.intervals) > maxIntervals {
+		s.intervals = slices.Replace(s.intervals, from, to, merged)
+		if len(s.intervals) > maxIntervals {
 			s.intervals = s.intervals[1:]
 		}
 	}

@@ -40,7 +40,8 @@ func (c *Call) Done() <-chan struct{} {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.done == nil {
-		if c.done = make(chan struct{}); c.Finished() {
+		c.done = make(chan struct{})
+		if c.Finished() {
 			close(c.done)
 		}
 	}
@@ -80,7 +81,8 @@ func (c *Call) AwaitUntil(ctx context.Context, stop <-chan struct{}) bool {
 
 // AwaitAbout is like Await, but also returns about d after the call was sent. Unless d is short, it needs no timer.
 func (c *Call) AwaitAbout(ctx context.Context, d time.Duration) bool {
-	if c.limit.Store(int64(d)); d < 5*tick {
+	c.limit.Store(int64(d))
+	if d < 5*tick {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, d)
 		defer cancel()

@@ -65,7 +65,8 @@ type trouble struct {
 // suspectLocked reports whether the stream is in trouble, and then starts a probe if one is due.
 func (s *Stream) suspectLocked(overdue *Call, silence time.Duration) bool {
 	found := s.troubleLocked(overdue, silence)
-	if s.failure = nil; found.probe == nil {
+	s.failure = nil
+	if found.probe == nil {
 		s.probed = time.Time{}
 		return false
 	}
@@ -151,11 +152,13 @@ func read(key []byte) *latchkeyv1.Call {
 func (s *Stream) compare(ctx context.Context, t trouble, dial bool) {
 	detour := s.t.config.Detour(s.path, dial)
 	better := s.worseThan(ctx, detour, t) && !isClosed(s.failed)
-	if detour.Close(better); !better {
+	detour.Close(better)
+	if !better {
 		return
 	}
 	s.broken.Store(true)
-	if s.t.left.Store(s); s.fail() {
+	s.t.left.Store(s)
+	if s.fail() {
 		s.t.probes.Reset()
 		s.t.config.Pacer.Evidence()
 		s.t.config.Left()
@@ -167,7 +170,8 @@ func (s *Stream) worseThan(ctx context.Context, detour Detour, t trouble) bool {
 	began := time.Now()
 	responded := detour.Probe(ctx, t.probe)
 	took := time.Since(began)
-	if s.mu.Lock(); ctx.Err() == nil {
+	s.mu.Lock()
+	if ctx.Err() == nil {
 		s.probed = time.Time{}
 	}
 	s.comparing++
@@ -192,7 +196,8 @@ func (s *Stream) worseThan(ctx context.Context, detour Detour, t trouble) bool {
 	// An overdue write proves nothing, because reads can be fast while all writes are slow.
 	here := s.startProbe(t.probe)
 	defer here.Cancel()
-	if began = time.Now(); !prompt { // the probe may have waited for an election
+	began = time.Now()
+	if !prompt { // the probe may have waited for an election
 		if !detour.Probe(ctx, t.probe) {
 			return false
 		}
@@ -226,7 +231,8 @@ var errVetoed = errors.New("skipping an unresponsive endpoint")
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
 func (v *Veto) GetRequestMetadata(ctx context.Context, _ ...string) (metadata map[string]string, err error) {
-	if v.Used = v.Addr != "" && v.Addr == remoteAddr(ctx); v.Used {
+	v.Used = v.Addr != "" && v.Addr == remoteAddr(ctx)
+	if v.Used {
 		err = errVetoed
 	}
 	return metadata, err

@@ -84,7 +84,8 @@ func (s *Stream) stalledLocked(c *Call) {
 func (s *Stream) passLocked(w *window) {
 	for len(w.backlog) > 0 && (w.extra == 0 || s.t.config.Pacer.Latency() < hedge.Delay) {
 		next := w.backlog[0]
-		if w.backlog[0], w.backlog = nil, w.backlog[1:]; !next.cancelled {
+		w.backlog[0], w.backlog = nil, w.backlog[1:]
+		if !next.cancelled {
 			s.sendLocked(next)
 			return
 		}

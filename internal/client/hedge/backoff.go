@@ -111,7 +111,8 @@ type Dials struct {
 func (d *Dials) Heard(now time.Time, while time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.heard = now; now.Add(while).After(d.next) {
+	d.heard = now
+	if now.Add(while).After(d.next) {
 		d.next = now.Add(while)
 	}
 }

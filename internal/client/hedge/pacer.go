@@ -58,7 +58,8 @@ func (p *Pacer) Observe(began time.Time) {
 	case took > Timeout/2:
 		p.backlogged = p.observed
 	case took < MinPatience:
-		if p.prompt++; p.prompt%responsesPerProbe == 0 {
+		p.prompt++
+		if p.prompt%responsesPerProbe == 0 {
 			p.admitLocked()
 		}
 	}

@@ -38,7 +38,8 @@ func ParseLocation(s string) (Location, error) {
 	}
 	query, err := url.ParseQuery(u.RawQuery)
 	l := Location{Bucket: u.Host, Path: strings.Trim(path.Clean("/"+u.Path), "/"), Endpoint: query.Get("endpoint"), Region: query.Get("region")}
-	if l.InstanceCredentials = query.Get("credentials") == "instance"; l.InstanceCredentials {
+	l.InstanceCredentials = query.Get("credentials") == "instance"
+	if l.InstanceCredentials {
 		query.Del("credentials")
 	}
 	query.Del("endpoint")

@@ -175,13 +175,15 @@ func (r *reader) take(letter byte, body []byte) (err error) {
 	switch letter {
 	case letterBump:
 		bump, n := binary.Uvarint(body)
-		if r.summary.Bump = int64(bump); n != len(body) || r.summary.Bump <= 0 {
+		r.summary.Bump = int64(bump)
+		if n != len(body) || r.summary.Bump <= 0 {
 			return fmt.Errorf("%w: invalid revision bump %d", ErrDamaged, bump)
 		}
 		return nil
 	case letterVersion:
 		var n int
-		if r.summary.ClusterVersion, n = binary.Uvarint(body); n <= 0 || n != len(body) {
+		r.summary.ClusterVersion, n = binary.Uvarint(body)
+		if n <= 0 || n != len(body) {
 			return fmt.Errorf("%w: invalid cluster version", ErrDamaged)
 		}
 		return nil

@@ -68,7 +68,8 @@ type counter struct {
 
 // Write counts.
 func (c *counter) Write(p []byte) (int, error) {
-	if c.bytes += int64(len(p)); c.report != nil {
+	c.bytes += int64(len(p))
+	if c.report != nil {
 		return len(p), c.report(c.bytes)
 	}
 	return len(p), nil

@@ -116,7 +116,8 @@ func (s *scan) visit(kv *mvccpb.KeyValue) bool {
 		return true
 	}
 	c := s.check
-	if s.passes = c.GetShared() || c.GetCapacity() > 0; s.passes {
+	s.passes = c.GetShared() || c.GetCapacity() > 0
+	if s.passes {
 		e := queue.EntryOf(kv)
 		s.room -= int64(e.Permits)
 		s.passes = (e.Mode == queue.Shared) == c.GetShared() && int64(e.Of) == c.GetCapacity() && s.room >= 0

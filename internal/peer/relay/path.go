@@ -97,7 +97,8 @@ func (p *path) run() {
 				p.ticket.Store(0) // the peer may return with an older release
 			}
 		case detour := <-found:
-			if searching = false; detour != nil && way.down.Load() {
+			searching = false
+			if detour != nil && way.down.Load() {
 				p.use(detour)
 			}
 		case <-p.ctx.Done():
@@ -109,7 +110,8 @@ func (p *path) run() {
 // tick starts a probe of a route, or counts an interval of the one in flight.
 func (p *path) tick(r *route, outcomes chan<- probed) {
 	if r.probing {
-		if r.waited++; r.waited >= lateProbe {
+		r.waited++
+		if r.waited >= lateProbe {
 			r.down.Store(true)
 		}
 		return
@@ -126,7 +128,8 @@ func (p *path) tick(r *route, outcomes chan<- probed) {
 func (r *route) record(err error) {
 	r.probing = false
 	r.down.Store(err != nil)
-	if r.timely++; err != nil || r.waited >= lateProbe {
+	r.timely++
+	if err != nil || r.waited >= lateProbe {
 		r.timely = 0
 	}
 }

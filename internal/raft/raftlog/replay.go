@@ -213,7 +213,8 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 		if err := ss.Unmarshal(i.body); err != nil {
 			return err
 		}
-		if r.snapshot = ss; i.kind == kindInstalled {
+		r.snapshot = ss
+		if i.kind == kindInstalled {
 			r.install(ss)
 		}
 	case kindEntries, kindCopied:

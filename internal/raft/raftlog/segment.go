@@ -99,7 +99,8 @@ func (s *segment) write(b []byte, at int64) error {
 		return nil
 	}
 	n, err := s.file.WriteAt(zeros[:s.fill], end)
-	if s.filled = end + int64(n); errors.Is(err, syscall.ENOSPC) {
+	s.filled = end + int64(n)
+	if errors.Is(err, syscall.ENOSPC) {
 		return nil // the frames fit, and a checkpoint among them may free space
 	}
 	return err

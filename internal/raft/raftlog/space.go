@@ -29,7 +29,8 @@ func (l *Log) OlderThan(shardID, replicaID, bytes uint64) uint64 {
 	}
 	var oldestKept, kept uint64
 	for _, s := range slices.Backward(l.segments) {
-		if oldestKept, kept = s.number, kept+uint64(s.end); kept >= bytes {
+		oldestKept, kept = s.number, kept+uint64(s.end)
+		if kept >= bytes {
 			break
 		}
 	}
@@ -66,7 +67,8 @@ func (l *Log) hasGarbage() bool {
 // removeSpare removes the file that was kept for reuse. l.io must be held.
 func (l *Log) removeSpare() error {
 	spare := l.spare
-	if l.spare = ""; spare == "" {
+	l.spare = ""
+	if spare == "" {
 		return nil
 	}
 	return l.opts.FS.Remove(spare)

@@ -57,7 +57,8 @@ func (t *Transport) Mute(shardID uint64, on bool) {
 
 // withoutMuted removes the messages of muted shards that would trigger a snapshot.
 func (p *pacing) withoutMuted(messages []raftpb.Message) []raftpb.Message {
-	if messages = p.followers.without(raftpb.HeartbeatResp, messages); !p.muting.Load() {
+	messages = p.followers.without(raftpb.HeartbeatResp, messages)
+	if !p.muting.Load() {
 		return messages
 	}
 	p.mu.Lock()

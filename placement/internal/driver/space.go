@@ -31,7 +31,8 @@ func spaceWarnings(state *system.State, view *planner.Cluster, board *reports.Bo
 			shards = append(shards, strconv.FormatUint(id, 10))
 		}
 	}
-	if slices.SortFunc(shards, natural.Compare); len(shards) > 0 {
+	slices.SortFunc(shards, natural.Compare)
+	if len(shards) > 0 {
 		warnings = append(warnings, "these shards reject puts and acquires until a quorum has enough disk space: "+strings.Join(shards, ","))
 	}
 	return warnings

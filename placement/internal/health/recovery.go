@@ -63,7 +63,8 @@ func (c *checking) checkRecoverySettings() {
 		for _, ids := range byValue {
 			groups, all = append(groups, list(namesOf(c.State, ids))), append(all, ids...)
 		}
-		if slices.Sort(groups); len(groups) > 1 {
+		slices.Sort(groups)
+		if len(groups) > 1 {
 			c.warnings.add(strings.Join(groups, " and ")+" differ in "+setting.text, "give all nodes the same setting", namesOf(c.State, all)...)
 		}
 	}

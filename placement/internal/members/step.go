@@ -62,12 +62,14 @@ func (p plan) next() (s step, done bool) {
 			return step{add, id}, false
 		}
 	}
-	if s, done = p.nextChange(); s.do != nothing {
+	s, done = p.nextChange()
+	if s.do != nothing {
 		return s, false
 	}
 	for _, id := range ids {
 		if _, votes := p.have.Voters[id]; votes && p.wanted[id].standby && !p.wanted[id].leaving {
-			if done = false; p.mayDemote(id) {
+			done = false
+			if p.mayDemote(id) {
 				return step{demote, id}, false
 			}
 		}
@@ -83,7 +85,8 @@ func (p plan) mayDemote(id uint64) bool {
 		switch _, votes := p.have.Voters[other]; {
 		case w.leaving:
 		case votes:
-			if healthy = healthy && p.votes(other); w.standby {
+			healthy = healthy && p.votes(other)
+			if w.standby {
 				surplus++
 			}
 		case w.votes:

@@ -55,7 +55,8 @@ func (s *Set) partial(state *system.State) bool { return state.Partial() || s.re
 func (s *Set) Withdraw(shards map[uint64]bool) {
 	s.mu.lock()
 	defer s.mu.unlock()
-	if s.withdrawn = shards; len(shards) > 0 {
+	s.withdrawn = shards
+	if len(shards) > 0 {
 		s.reduced.Store(true)
 	}
 	if s.Layout() != nil {

@@ -175,7 +175,8 @@ func (c *copier) emit(ctx context.Context) func(*reshardcmd.Version) error {
 
 // added accounts for an item of a target's chunk, and sends the chunk if it is full.
 func (c *copier) added(ctx context.Context, t *target, bytes int) error {
-	if t.bytes += bytes + itemBytes; t.bytes < maxChunkBytes {
+	t.bytes += bytes + itemBytes
+	if t.bytes < maxChunkBytes {
 		return nil
 	}
 	began := time.Now()

@@ -42,7 +42,8 @@ func intervalOf(request proto.Message, get lookup) (s interval) {
 		}
 	case *pb.TxnRequest:
 		mvcc.EachSpan(r, func(span keys.Span, write bool) bool {
-			if s.add(span); write && s.lock == nil && span.IsPoint() {
+			s.add(span)
+			if write && s.lock == nil && span.IsPoint() {
 				s.addEntry(get(span.Start))
 			}
 			return true
