@@ -27,6 +27,11 @@ type Cluster struct {
 	Members [][2]string `json:"members"`
 	// Quotas has the prefix (a string) and the key limit (a float64) of each tenant quota.
 	Quotas [][2]any `json:"quotas"`
+	// Acknowledged has the last value that each writer's transactions were acknowledged with before a kill.
+	Acknowledged map[string]int `json:"acknowledged"`
+	// Granted are the decimal IDs of all leases before a kill, and Revoked those whose revocation was acknowledged.
+	Granted []string `json:"granted"`
+	Revoked []string `json:"revoked"`
 
 	dir string
 }
@@ -54,6 +59,9 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
 // DataDir returns the data directory of node i, counted from 0.
 func (c *Cluster) DataDir(i int) string { return filepath.Join(c.dir, nodeName(i)) }
+
+// Backup returns the path of the archive's backup.
+func (c *Cluster) Backup() string { return filepath.Join(c.dir, "backup.db") }
 
 // Args returns the flags with which node i was started, without its client URLs and --listen-peer-urls.
 func (c *Cluster) Args(i int) []string {

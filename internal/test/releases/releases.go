@@ -1,4 +1,4 @@
-// Package releases gives tests the data directories that each release wrote. testdata/README.md
+// Package releases gives tests the data directories and backups that each release wrote. testdata/README.md
 // describes the archives.
 package releases
 
@@ -20,19 +20,25 @@ import (
 
 const suffix = ".tar.gz"
 
-//go:embed testdata/*.tar.gz
+//go:embed testdata/*.tar.gz testdata/*/*.tar.gz
 var archives embed.FS
 
-// Names lists the archives, such as "dc980ad-1node-1shard-killed".
+// Names lists the archives of idle clusters, such as "dc980ad-1node-1shard-killed".
 func Names(tb testing.TB) []string {
 	tb.Helper()
-	entries, err := archives.ReadDir("testdata")
-	if err != nil {
-		tb.Fatal(err)
+	return Matching(tb, "*")
+}
+
+// Matching lists the archives whose names match a pattern, such as "backups/*". It fails if there is none.
+func Matching(tb testing.TB, pattern string) []string {
+	tb.Helper()
+	files, err := fs.Glob(archives, "testdata/"+pattern+suffix)
+	if err != nil || len(files) == 0 {
+		tb.Fatalf("no archive matches %s (%v)", pattern, err)
 	}
 	var names []string
-	for _, e := range entries {
-		names = append(names, strings.TrimSuffix(e.Name(), suffix))
+	for _, file := range files {
+		names = append(names, strings.TrimSuffix(strings.TrimPrefix(file, "testdata/"), suffix))
 	}
 	return names
 }
