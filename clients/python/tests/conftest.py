@@ -109,7 +109,6 @@ class Proxy:
         self.flowing.set()
         self.lose_response_to = None  # a path
         self.lose_request_to = None  # a part of the body
-        self.rejects_keep_position = False  # as an older server does
         self.acquires = []  # the request bodies
         self.sockets = []
         self.silenced = set()  # the sockets whose data is dropped
@@ -129,10 +128,6 @@ class Proxy:
     def pump(self, source, sink, lose, requests):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
-                if requests and self.rejects_keep_position and b"keep_position" in data:
-                    body = b'{"error":"latchkey: keep_position is not known","field":"keep_position"}'
-                    source.sendall(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n" + body)
-                    break
                 if requests and b"block_time_ms" in data:
                     self.acquires.append(data[data.index(b"{") :])
                 if requests and self.lose_request_to and self.lose_request_to.encode() in data:
@@ -228,9 +223,9 @@ def endpoint(server):
 
 
 @pytest.fixture
-def old_node(endpoint):
-    """The address of a node that rejects a minimum hold, as release 1.0 does."""
-    rejection = 400, {"error": "latchkey: hold_at_least_ms is not known", "field": "hold_at_least_ms"}
+def strict_node(endpoint):
+    """The address of a node that rejects every minimum hold, as a real one does above 365 days."""
+    rejection = 400, {"error": "latchkey: hold_at_least_ms is too long", "field": "hold_at_least_ms"}
     endpoint.responses[ACQUIRE] = lambda request: rejection if "hold_at_least_ms" in request else None
     return endpoint.address
 

@@ -64,16 +64,16 @@ def test_blocked_event_loop_does_not_keep_the_lock(server, name, monkeypatch):
         asyncio.run(main())
 
 
-def test_equal_bounds_are_no_loss(server, old_node, name):
-    client = latchkey.Client(old_node)
+def test_equal_bounds_are_no_loss(server, strict_node, name):
+    client = latchkey.Client(strict_node)
     started = time.monotonic()
     assert client.skip_if_busy(name, hold_at_least=1, hold_at_most=1)(lambda: "ran")() == "ran"
     assert time.monotonic() - started >= 1
     assert server.tokens(name) == []
 
 
-def test_loss_ends_the_minimum(server, old_node, name, fast_renewals):
-    with ThreadPoolExecutor() as pool, latchkey.Client(old_node) as client:
+def test_loss_ends_the_minimum(server, strict_node, name, fast_renewals):
+    with ThreadPoolExecutor() as pool, latchkey.Client(strict_node) as client:
         job = pool.submit(client.lock(name, hold_at_least=600)(lambda: None))
         eventually(lambda: any(session.released for session in client._core.sessions.copy()))
         server.force_release(name, *server.tokens(name))
@@ -81,10 +81,10 @@ def test_loss_ends_the_minimum(server, old_node, name, fast_renewals):
             job.result(PATIENCE)
 
 
-@pytest.mark.parametrize("old", [False, True])
-def test_cancelled_release_keeps_the_minimum(server, old_node, name, old):
+@pytest.mark.parametrize("strict", [False, True])
+def test_cancelled_release_keeps_the_minimum(server, strict_node, name, strict):
     async def main():
-        async with latchkey.AsyncClient(old_node if old else server.address) as client:
+        async with latchkey.AsyncClient(strict_node if strict else server.address) as client:
             started = time.monotonic()
             grant = await client.acquire(name, ttl=600, hold_at_least=BOUND)
             releasing = asyncio.create_task(grant.release())
@@ -144,7 +144,7 @@ def test_cancelled_waiter_lifts_no_other_minimum(server, client, name):
         client.acquire(name, timeout=0)
 
 
-def test_exit_waits_for_the_minimum_but_a_child_does_not(server, old_node, name):
+def test_exit_waits_for_the_minimum_but_a_child_does_not(server, strict_node, name):
     program = """
 import atexit, os, sys, time
 atexit.register(lambda: print(time.monotonic() - started >= 1))
@@ -157,7 +157,7 @@ if os.fork() == 0:
     os._exit(0)
 os.wait()
 """
-    assert run_program(program, old_node, name) == ["True"]
+    assert run_program(program, strict_node, name) == ["True"]
 
 
 def test_maximum_frees_the_rest_of_a_lost_set(server, client, name, fast_renewals):
@@ -213,9 +213,9 @@ def test_client_keeps_a_minimum_that_the_grant_does_not_report(endpoint, name):
         assert time.monotonic() - started >= BOUND
 
 
-def test_wait_for_a_minimum_keeps_nothing_else(server, old_node, client, name, fast_renewals):
+def test_wait_for_a_minimum_keeps_nothing_else(server, strict_node, client, name, fast_renewals):
     with ThreadPoolExecutor() as pool, client.lock(name + "-busy"):
-        closing = latchkey.Client(old_node)
+        closing = latchkey.Client(strict_node)
         kept = closing.acquire(name, ttl=600, hold_at_least=PATIENCE)
         closing.acquire(name + "-other", ttl=2)
         closing.elect(name + "-election", ttl=2).wait_leader(PATIENCE)

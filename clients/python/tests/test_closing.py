@@ -94,8 +94,8 @@ def test_maximum_applies_to_a_grant_that_is_left_to_expire(server, name):
 
 
 @pytest.mark.parametrize("form", ["grant", "block"])
-def test_close_waits_for_a_minimum_that_the_client_keeps(server, old_node, name, form):
-    client, options = latchkey.Client(old_node), {"ttl": 2, "hold_at_least": 600}
+def test_close_waits_for_a_minimum_that_the_client_keeps(server, strict_node, name, form):
+    client, options = latchkey.Client(strict_node), {"ttl": 2, "hold_at_least": 600}
     with ThreadPoolExecutor() as pool:
         if form == "grant":
             client.acquire(name, **options)

@@ -62,10 +62,8 @@ def test_waiter_keeps_its_position_at_a_frozen_endpoint(server, proxy, client, n
         assert waiting.result(PATIENCE).token == waiter["fencing_token"]
 
 
-@pytest.mark.parametrize("old_server", [False, True], ids=["keep_position", "old server"])
-def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch, old_server):
+def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch):
     monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 0.3)
-    proxy.rejects_keep_position = old_server
     with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
         with client.lock(name):
             waiting = pool.submit(other.acquire, name)

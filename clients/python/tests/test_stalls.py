@@ -160,24 +160,6 @@ def test_wait_lost_does_not_need_the_background_thread(client, name):
             resume.set()
 
 
-def test_older_server_keeps_a_waiter_whose_refresh_was_lost(server, proxy, client, name, monkeypatch):
-    monkeypatch.setattr(_waiting, "MIN_SPACING", 0.05)
-    monkeypatch.setattr(_waiting, "FIRST_REFRESH", 3600)
-    proxy.rejects_keep_position = True
-    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
-        with client.lock(name):
-            waiting = pool.submit(other.acquire, name, ttl=600)
-            (waiter,) = server.await_waiters(name, 1)
-            proxy.lose_request_to = "block_time_ms"
-            transport = other._core.transport
-            while len(proxy.acquires) < 4:
-                transport.engine.submit(lambda: transport._fail_over(0, 0))
-                time.sleep(0.02)
-            assert len(server.queue(name)["waiters"]) == 1
-            proxy.lose_request_to = None
-        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
-
-
 def test_waiter_keeps_its_position_if_a_refresh_is_lost(server, proxy, client, name, monkeypatch):
     monkeypatch.setattr(_waiting, "FIRST_REFRESH", 1)
     monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 3600)

@@ -81,9 +81,6 @@ class Renewer:
         # A repeated attempt opens an extra session, which expires unused.
         request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
         response = await self._transport.call(OPEN_SESSION, request, Rank.INITIAL)
-        if response.status == 400:  # an older server cannot place the session on the lock's shard
-            del request["lock_key"]
-            response = await self._transport.call(OPEN_SESSION, request)
         if clock() > response.sent + response.success()["ttl_ms"] / 1000 / 2:
             # An outage has delayed the response, and used up most of the lease.
             response = await self._transport.call(OPEN_SESSION, request)

@@ -40,7 +40,7 @@ class Response:
 
     @property
     def code(self) -> str | None:
-        """The `error_code`, which older servers and etcd's gateway do not send."""
+        """The `error_code`, which etcd's gateway does not send."""
         code = self.body.get("error_code")
         return code if isinstance(code, str) else None
 

@@ -3,7 +3,7 @@
 Its connection can die silently, and a proxy closes it if it is idle. The client therefore *refreshes* the
 request: it sends another attempt on a new connection. `keep_position` keeps the queue entry for only five
 seconds, and the new attempt may reach a frozen node. So the previous attempt stays open too, if there are
-enough descriptors. With an older server, which lacks that field, two attempts always overlap.
+enough descriptors.
 """
 
 import asyncio
@@ -44,7 +44,6 @@ class Waiting:
         self._queued = False  # whether an attempt may have entered the queue
         self._doubt = asyncio.Event()  # set if an attempt has failed, or other requests have failed over
         self._spacing = MIN_SPACING
-        self._overlap = False  # whether a node has rejected keep_position
 
     async def response(self) -> Response:
         transport, attempts, backoff = self._transport, self._attempts, Backoff()
@@ -77,11 +76,7 @@ class Waiting:
             early = await self._await_refresh(interval)
             await asyncio.sleep(self._retry_at - clock())
             interval, running = REFRESH_INTERVAL, len(self._attempts.running)
-            spare = self._descriptors.may_block()
-            if self._overlap and running == 1 and not early and not spare:
-                continue  # without a second connection, a refresh would lose the position
-            if not (self._overlap and early and spare):  # after a failure, the newest may not have arrived
-                self._attempts.keep_newest(1 if self._overlap or spare else 0)
+            self._attempts.keep_newest(1 if self._descriptors.may_block() else 0)
             self._queued |= running > 0
             if self._endpoint != self._transport.calls.preferred:  # no renewal notices if that node is frozen
                 if early or not running:
@@ -130,8 +125,4 @@ class Waiting:
 
     async def _attempt(self, endpoint: int, use: Use) -> Response:
         body = self._request | {"block_time_ms": max(0, int((self._deadline - clock()) * 1000))}
-        response = await self._transport.attempt(endpoint, ACQUIRE, body | {"keep_position": True}, use)
-        if response.status != 400 or response.body.get("field") != "keep_position":
-            return response
-        self._overlap = True
-        return await self._transport.attempt(endpoint, ACQUIRE, body, use)
+        return await self._transport.attempt(endpoint, ACQUIRE, body | {"keep_position": True}, use)
