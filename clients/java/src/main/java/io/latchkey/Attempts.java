@@ -184,13 +184,10 @@ abstract class Attempts {
      * Returns a view of the attempts that an acquire can abort without losing its position.
      *
      * <p>The client cannot tell which attempts have arrived, and keep_position lasts only five seconds, so it keeps the
-     * two newest. Without keep_position the server removes the entry with its last attempt, so the oldest stays too.
+     * two newest.
      */
     private List<Attempt> surplus() {
-        boolean kept = running.stream().allMatch(attempt -> attempt.request.keepsPosition());
-        int from = kept ? 0 : 1;
-        int to = running.size() - 2;
-        return from < to ? running.subList(from, to) : new ArrayList<>();
+        return running.subList(0, Math.max(0, running.size() - 2));
     }
 
     private static void cancel(List<Attempt> attempts) {

@@ -93,8 +93,8 @@ public final class Grant implements AutoCloseable {
 
     /**
      * Releases the grant, also on an interrupted thread. Later calls do nothing. If the cluster cannot be reached
-     * within the request timeout, the release continues in the background until the lease ends. On an old cluster,
-     * it first waits for the remainder of {@link LockOptions#holdAtLeast}.
+     * within the request timeout, the release continues in the background until the lease ends. It first waits for
+     * the remainder of a {@link LockOptions#holdAtLeast} that exceeds 365 days.
      *
      * <p>It still releases the lock after {@link LatchkeyClient#close}, and then throws.
      *

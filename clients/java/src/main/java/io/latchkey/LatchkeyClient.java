@@ -220,8 +220,8 @@ public final class LatchkeyClient implements AutoCloseable {
      * <p>The lease of any other grant is left to expire, because its work may still run. Closing that grant, or
      * unlocking its {@link FencedLock}, releases it sooner.
      *
-     * <p>The call waits for releases for at most the request timeout, and on an old cluster first for each
-     * {@link LockOptions#holdAtLeast}.
+     * <p>The call waits for releases for at most the request timeout, and first for each
+     * {@link LockOptions#holdAtLeast} that exceeds 365 days.
      *
      * @throws LatchkeyException if some work has not ended after the longest TTL of the work that the call waits for.
      *     The client keeps renewing that lease, and releases it when the work ends.

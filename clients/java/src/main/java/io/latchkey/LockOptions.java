@@ -90,8 +90,8 @@ public final class LockOptions {
     }
 
     /**
-     * Keeps the lock unavailable for this long after the grant, however its holder ends. If the cluster is too old for
-     * that, or the duration exceeds 365 days, closing the grant or the client waits for the remainder.
+     * Keeps the lock unavailable for this long after the grant, however its holder ends. If the duration exceeds
+     * 365 days, closing the grant or the client waits for the remainder.
      */
     public LockOptions holdAtLeast(Duration duration) {
         if (Objects.requireNonNull(duration, "holdAtLeast").isNegative()) {

@@ -14,7 +14,6 @@ import java.util.function.Predicate;
  * @param rank an initial request has nothing to lose, so it queues last and does not wait for a new password
  */
 record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank) {
-    static final String KEEP_POSITION = "keep_position";
     static final String MINIMUM = "hold_at_least_ms";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
@@ -53,7 +52,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
         JsonNode names = body.path("keys");
         long millis = (Math.max(0, wait) + Clock.MILLISECOND - 1) / Clock.MILLISECOND;
         ObjectNode acquire = body.deepCopy().put("block_time_ms", millis);
-        return new Request(ACQUIRE, millis > 0 ? acquire.put(KEEP_POSITION, true) : acquire, r -> {
+        return new Request(ACQUIRE, millis > 0 ? acquire.put("keep_position", true) : acquire, r -> {
             int granted = 0;
             for (JsonNode grant : names.isMissingNode() ? List.of(r) : r.path("grants")) {
                 granted += on(session, grant) && positive(grant, "fencing_token") ? 1 : 0;
@@ -123,15 +122,6 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
 
     boolean blocks() {
         return body.path("block_time_ms").asLong() > 0;
-    }
-
-    boolean keepsPosition() {
-        return body.has(KEEP_POSITION);
-    }
-
-    /** Returns the request for a server that does not know the field. */
-    Request withoutKeepPosition() {
-        return new Request(path, body.deepCopy().without(KEEP_POSITION), success, rank);
     }
 
     /** Reports whether the server or a proxy has rejected this request's size, which no retry can change. */

@@ -24,7 +24,7 @@ record Response(int status, JsonNode body, long sent) {
         return body.path(body.has("error") ? "error" : "message").asText();
     }
 
-    /** Returns the error code, or null. Older servers and etcd's gateway send none. */
+    /** Returns the error code, or null. etcd's gateway sends none. */
     String code() {
         return body.path("error_code").textValue();
     }

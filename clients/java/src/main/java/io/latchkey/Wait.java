@@ -38,12 +38,7 @@ final class Wait extends Attempts {
             transport.failover.waiters.add(this);
             send(transport.failover.preferred(), true, true);
         } else if (done != null && done.response != null) {
-            if (!done.request.keepsPosition() || !done.response.rejects(Request.KEEP_POSITION)) {
-                return finish(done.response);
-            }
-            if (done == newest) { // the next attempt has the field again, as nodes may differ or be upgraded
-                start(done.target, request.get().withoutKeepPosition(), true);
-            }
+            return finish(done.response);
         } else if (now >= end) {
             return finish(null);
         } else if (done == newest) {

@@ -75,10 +75,10 @@ class ClosingTest extends WithServer {
     void shortestHoldIsRenewedAndThenLeftToExpire() throws Exception {
         Duration minimum = SHORT_TTL.plusSeconds(1);
         try (Link link = new Link(server.port)) {
-            link.oldServer = true;
+            link.rejectsMinimum = true;
             long before = Clock.now();
-            try (LatchkeyClient old = LatchkeyClient.create(link.address)) {
-                old.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(minimum));
+            try (LatchkeyClient own = LatchkeyClient.create(link.address)) {
+                own.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(minimum));
             }
             assertTrue(Clock.now() - before >= minimum.toNanos());
             assertFalse(server.tokens(name, "holders").isEmpty());

@@ -31,12 +31,12 @@ class HoldsTest extends WithServer {
         link.close();
     }
 
-    /** The server appears old, so the client keeps each minimum itself. */
+    /** The server rejects each minimum, so the client keeps it. */
     @BeforeEach
     void listen() throws IOException {
         client.close();
         link = new Link(server.port);
-        link.oldServer = true;
+        link.rejectsMinimum = true;
         client = LatchkeyClient.builder(link.address).listener(new ContractWorker.Printer(event -> {
             if (event.contains(name)) {
                 events.add(event.replace(name, "x").replaceAll(" [0-9]+", ""));

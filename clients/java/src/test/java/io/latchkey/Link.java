@@ -11,15 +11,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** A TCP proxy whose connections can fail. */
 final class Link implements AutoCloseable {
-    /** As long as the fields that they replace, so that Content-Length stays valid. */
-    private static final String UNKNOWN_FIELD = "unknown_field";
+    /** As long as the field that it replaces, so that Content-Length stays valid. */
     private static final String UNKNOWN_MINIMUM = "unknown_duration";
 
     final String address;
     /** While set, new connections are silent. */
     volatile boolean down;
-    /** While set, the server appears not to know keep_position and hold_at_least_ms. */
-    volatile boolean oldServer;
+    /** While set, the server rejects every hold_at_least_ms, as it otherwise does above 365 days. */
+    volatile boolean rejectsMinimum;
     /** While set, a connection turns silent at its next acquire. */
     volatile boolean dropAcquires;
     /** While set, a connection turns silent at the next response to an acquire. */
@@ -62,11 +61,9 @@ final class Link implements AutoCloseable {
                             silent = true;
                         }
                         waiting = false;
-                        data = data.replace(UNKNOWN_FIELD, "keep_position")
-                                .replace(UNKNOWN_MINIMUM, "hold_at_least_ms");
-                    } else if (oldServer) {
-                        data = data.replace("keep_position", UNKNOWN_FIELD)
-                                .replace("hold_at_least_ms", UNKNOWN_MINIMUM);
+                        data = data.replace(UNKNOWN_MINIMUM, "hold_at_least_ms");
+                    } else if (rejectsMinimum) {
+                        data = data.replace("hold_at_least_ms", UNKNOWN_MINIMUM);
                     }
                     if (silent) {
                         droppedData = true;

@@ -102,13 +102,13 @@ class MinimumHoldTest extends WithServer {
 
     @Test
     void fallbackWaitsButKeepsNoOtherLockOrWaiter() throws Exception {
-        try (Link link = new Link(server.port); LatchkeyClient old = LatchkeyClient.create(link.address)) {
-            link.oldServer = true;
-            Grant kept = old.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofSeconds(50)));
-            old.lock(name + "other", SHORT_TTL);
-            Job<Grant> waiter = Job.start(() -> old.lock(name, HOUR));
+        try (Link link = new Link(server.port); LatchkeyClient own = LatchkeyClient.create(link.address)) {
+            link.rejectsMinimum = true;
+            Grant kept = own.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofSeconds(50)));
+            own.lock(name + "other", SHORT_TTL);
+            Job<Grant> waiter = Job.start(() -> own.lock(name, HOUR));
             server.awaitWaiters(name, 1);
-            Job<Object> closing = Job.start(Executors.callable(old::close));
+            Job<Object> closing = Job.start(Executors.callable(own::close));
             waiter.failure(LatchkeyException.class);
             server.awaitWaiters(name, 0);
             client.lock(name + "other", LONG).close();

@@ -57,32 +57,6 @@ class WaitingTest extends WithServer {
     }
 
     @Test
-    void keepsPositionOnAnOldServer() throws Exception {
-        link.oldServer = true;
-        Job<Grant> waiter = waitWithFrequentAttempts();
-        long token = server.awaitWaiters(name, 1).get(0);
-        awaitAcquires(8);
-        eventually(() -> link.waiting() == 3);
-        link.dropAcquires = true; // as if a load balancer sent them to a frozen node
-        awaitAcquires(5);
-        assertEquals(List.of(token), server.tokens(name, "waiters"));
-        busy.close();
-        assertEquals(token, waiter.get().token());
-    }
-
-    @Test
-    void keepsPositionAmongMixedVersions() throws Exception {
-        Job<Grant> waiter = waitWithFrequentAttempts();
-        long token = server.awaitWaiters(name, 1).get(0);
-        for (boolean old : List.of(true, false, true, false)) {
-            link.oldServer = old;
-            awaitAcquires(4);
-        }
-        busy.close();
-        assertEquals(token, waiter.get().token());
-    }
-
-    @Test
     void timeLimitHoldsOnADeadConnection() throws Exception {
         linked = LatchkeyClient.builder(link.address).requestTimeout(Duration.ofSeconds(3)).build();
         link.dropAcquires = true;
