@@ -22,7 +22,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
-// withoutLockStream makes the servers look like those of an older release, while refuse is nil or set.
+// withoutLockStream makes the servers reject lock streams, as etcd does, while refuse is nil or set.
 func withoutLockStream(refuse *atomic.Bool) grpc.DialOption {
 	return grpc.WithChainStreamInterceptor(func(
 		ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,

@@ -18,8 +18,8 @@ var errReplaced = fmt.Errorf("a newer attempt waits instead: %w", hedge.ErrRetry
 
 // waiter has the unary attempts of a blocking acquire. Through a proxy, it replaces them periodically.
 //
-// An older server ignores keep_position, and removes an entry with its last attempt. So the waiter cancels
-// one round of attempts only after an attempt of the next round has written the entry.
+// keep_position preserves an entry for only a few seconds, and the next attempt may reach a frozen node. So the
+// waiter cancels one round of attempts only after an attempt of the next round has written the entry.
 type waiter struct {
 	line
 

@@ -95,13 +95,13 @@ func TestWaiterKeepsPositionOverClosedConnection(t *testing.T) {
 
 func TestWaiterReplacesAttemptsThroughProxy(t *testing.T) {
 	t.Parallel()
-	for name, old := range map[string]bool{"current server": false, "server without keep_position": true} {
+	for name, expired := range map[string]bool{"position kept": false, "position expires at once": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var started, replaced atomic.Int64
 			proxy, _ := startProxy(t, startCluster(t, 1)[0])
 			c := New(dial(t, onAcquire(func(ctx context.Context, r *latchkeyv1.AcquireRequest, send func() error) error {
-				r.KeepPosition = r.KeepPosition && !old
+				r.KeepPosition = r.KeepPosition && !expired
 				if started.Add(1) == 3 { // the first replacement meets a frozen node
 					<-ctx.Done()
 				}
