@@ -9,11 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -27,9 +24,6 @@ caught-up voters without them, even if the cluster has other problems.`
 
 // surveyTime is how long a check may take beyond the command timeout: the server waits for silent nodes.
 const surveyTime = 10 * time.Second
-
-// connectPause gives the client time to connect to further endpoints.
-const connectPause = 50 * time.Millisecond
 
 // checker runs latchkey check.
 type checker struct {
@@ -70,16 +64,8 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 	}
 	defer func() { _ = etcd.Close() }()
 	c.commandTimeout += surveyTime
-	send := func(ctx context.Context) (result *latchkeyv1.ClusterCheck, err error) {
-		// During an upgrade only some nodes have the call. The client takes the endpoints in turn, once it has connected.
-		for range 2 * len(c.addresses()) {
-			result, err = latchkeyv1.NewChecksClient(etcd.ActiveConnection()).CheckCluster(ctx, &c.request, anySize)
-			if status.Code(err) != codes.Unimplemented {
-				break
-			}
-			timing.Sleep(ctx, connectPause)
-		}
-		return result, err
+	send := func(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
+		return latchkeyv1.NewChecksClient(etcd.ActiveConnection()).CheckCluster(ctx, &c.request, anySize)
 	}
 	result, err := request(ctx, &c.connection, send)
 	if result.GetStale() && !c.anyHasLeader(ctx) {

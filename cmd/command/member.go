@@ -12,8 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
@@ -102,28 +100,9 @@ func (m *memberAdmin) listed(run func(context.Context, *memberList, []string) er
 // list returns the members in the order of their names, with n2 before n10.
 func (m *memberAdmin) list(ctx context.Context) (*memberList, error) {
 	list, err := current(ctx, &m.connection, func(ctx context.Context) (*memberList, error) {
-		list, err := m.members.ListMembers(ctx, new(latchkeyv1.ListMembersRequest), anySize)
-		if status.Code(err) == codes.Unimplemented {
-			return m.listOfEarlierRelease(ctx)
-		}
-		return list, err
+		return m.members.ListMembers(ctx, new(latchkeyv1.ListMembersRequest), anySize)
 	})
 	slices.SortStableFunc(list.GetMembers(), func(a, b *latchkeyv1.Member) int { return natural.Compare(a.GetName(), b.GetName()) })
-	return list, err
-}
-
-// listOfEarlierRelease uses etcd's call. The result has no responder, and no state of the members.
-func (m *memberAdmin) listOfEarlierRelease(ctx context.Context) (*memberList, error) {
-	confirming, cancel := context.WithTimeout(ctx, m.commandTimeout/2)
-	defer cancel()
-	resp, err := m.cluster.MemberList(confirming, &pb.MemberListRequest{Linearizable: true})
-	list := &memberList{Stale: err != nil}
-	if err != nil {
-		resp, err = m.cluster.MemberList(ctx, new(pb.MemberListRequest))
-	}
-	for _, n := range resp.GetMembers() {
-		list.Members = append(list.Members, &latchkeyv1.Member{Id: n.GetID(), Name: n.GetName(), PeerUrls: n.GetPeerURLs(), Learner: n.GetIsLearner()})
-	}
 	return list, err
 }
 
@@ -136,10 +115,7 @@ func (m *memberAdmin) show(_ context.Context, list *memberList, _ []string) erro
 	out.columns("NAME", "ID", "STATE", "REPLICAS", "PEER URLS")
 	for _, n := range list.GetMembers() {
 		state, replicas := "down", strconv.FormatInt(n.GetReplicas(), 10)
-		switch {
-		case list.GetResponder() == 0:
-			state, replicas = "unknown", "-"
-		case n.GetUp():
+		if n.GetUp() {
 			state = "up"
 		}
 		if n.GetLearner() {
@@ -222,7 +198,7 @@ func (m *memberAdmin) scale(ctx context.Context, list *memberList, args []string
 	if err := m.allow(ctx, list, wanted); err != nil {
 		return err
 	}
-	for k := count; k < int(m.from) && list.GetResponder() != 0; k++ {
+	for k := count; k < int(m.from); k++ {
 		name := fmt.Sprint(args[0], "-", k)
 		if len(membersNamed(list, name)) > 0 {
 			continue // its removal excludes it

@@ -135,8 +135,6 @@ func (r *removal) attempt(ctx context.Context) error {
 		return nil
 	case r.targets[0].GetLeaving():
 		r.accepted, step = time.Now(), fmt.Sprintf("replicas left: %d", r.targets[0].GetReplicas())
-	case list.GetResponder() == 0 && hedge.Transient(err): // an earlier release reports no progress
-		r.accepted, step = time.Now(), "waiting"
 	}
 	if time.Since(r.accepted) > removalPatience*r.commandTimeout {
 		return err

@@ -148,25 +148,9 @@ func (p *placer) change(ctx context.Context, send func(context.Context) (*placem
 }
 
 func (p *placer) set(ctx context.Context, _ []string) (*placementStatus, error) {
-	status, err := p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
+	return p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return p.calls.SetPlacement(ctx, &p.settings, anySize)
 	})
-	err = explainUnknownSettings(err)
-	if err == nil && p.settings.GetSystemVoters() != 0 && status.GetSettings().GetSystemVoters() == 0 {
-		return nil, errors.New("the node did not apply --system-voters, only the other settings; if it runs an older release, upgrade all nodes first")
-	}
-	if err == nil && p.settings.GetPreferredLeaders() != "" && status.GetSettings().GetPreferredLeaders() == "" {
-		return nil, errors.New("the node did not apply --preferred-leaders, only the other settings; if it runs an older release, upgrade all nodes first")
-	}
-	return status, err
-}
-
-// explainUnknownSettings rewords the error of a node that knows none of the settings, and so sees an empty request.
-func explainUnknownSettings(err error) error {
-	if err != nil && strings.Contains(err.Error(), "give at least one setting") {
-		return errors.New("the node runs an older release that supports none of these settings; upgrade all nodes first")
-	}
-	return err
 }
 
 func (p *placer) undrain(ctx context.Context, args []string) (*placementStatus, error) {

@@ -139,8 +139,6 @@ func (sh *sharder) connected(s Streams, run func(context.Context) (*latchkeyv1.L
 func explainShardError(err error) error {
 	text := strings.TrimPrefix(withoutCode(err).Error(), "latchkey: ")
 	switch code := status.Code(err); {
-	case code == codes.Unimplemented:
-		text = "the node runs an older version without this call; upgrade all nodes first"
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty), code == codes.PermissionDenied:
 		text += "; pass --user with a user that has the root role"
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):

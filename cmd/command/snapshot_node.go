@@ -128,8 +128,8 @@ func (n *snapshotNode) download(ctx context.Context, w io.Writer, p *progress) e
 	return err
 }
 
-// awaitPreparation calls fail if the node stops responding before stop is called. Earlier releases send nothing while
-// they read the whole store to compute the snapshot's size.
+// awaitPreparation calls fail if the node stops responding before stop is called. A node sends nothing while it opens
+// its shards, which can include a wait for a quorum.
 func (n *snapshotNode) awaitPreparation(ctx context.Context, fail context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

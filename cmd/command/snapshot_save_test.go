@@ -161,7 +161,7 @@ func TestSnapshotSaveTellsWorkFromFailure(t *testing.T) {
 		frozen          bool
 		want            error
 	}{
-		"an earlier release measures in silence": {before: 5 * time.Minute, between: 4 * time.Second},
+		"the node prepares in silence": {before: 5 * time.Minute, between: 4 * time.Second},
 		"frozen before the first response":       {before: time.Hour, frozen: true, want: errNoAnswer},
 		"stalled during the transfer":            {between: time.Hour, want: errNoAnswer},
 	} {
