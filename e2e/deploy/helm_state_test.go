@@ -64,7 +64,7 @@ func TestHelmClusterState(t *testing.T) {
 			t.Errorf("%s: arguments %q", state, args)
 		}
 		if got := objects["ConfigMap/latchkey"].Data["LATCHKEY_INITIAL_CLUSTER_STATE"]; got != "existing" {
-			t.Errorf("%s: a pod of chart 0.1 restarts with the state %q", state, got)
+			t.Errorf("%s: a pod without the flag starts with the state %q", state, got)
 		}
 		if diff := cmp.Diff(pod, template(t, "replicas=7,clusterState="+state, "--is-upgrade")[setKey].Spec.Template); diff != "" {
 			t.Errorf("%s: scaling restarts the pods:\n%s", state, diff)
@@ -112,7 +112,7 @@ func TestHelmUpdaterDoesNotAwaitItsPredecessor(t *testing.T) {
 	}
 }
 
-// An image of an earlier release lacks these flags, so the chart passes them only on request.
+// The chart passes the flags for daily and weekly backups only on request.
 func TestHelmBackupRetention(t *testing.T) {
 	for values, want := range map[string]bool{"backup.keep=24": false, "backup.keepDaily=7,backup.keepWeekly=5": true} {
 		args := strings.Join(template(t, "backup.url=s3://b,"+values)[setKey].Spec.Template.Spec.Containers[0].Args, " ")

@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// releasedCommit has chart 0.1.
-	releasedCommit = "9a75e2c"
+	// latestCommit is the release from which a rolling upgrade works, and previousCommit the one before it.
+	latestCommit   = "4b36292"
+	previousCommit = "b1330f2"
+	// firstChartCommit has chart 0.1, which leaves the update to Kubernetes.
+	firstChartCommit = "9a75e2c"
 
 	helmInstall = "helm install latchkey " + chart + " "
 	helmUpgrade = "helm upgrade latchkey " + chart + " --reuse-values "
 	awaitUpdate = "kubectl rollout status deployment/latchkey-updater"
 )
 
-// installReleased installs chart 0.1 with its own server, and returns the chart's path.
-func (k *kubelet) installReleased() string {
+// installReleased installs the chart of a commit with its own server, and returns the chart's path.
+func (k *kubelet) installReleased(commit string) string {
 	k.t.Helper()
 	dir := k.t.TempDir()
 	archive, released := filepath.Join(dir, "source.tar"), filepath.Join(dir, chart)
 	k.images["released"] = filepath.Join(dir, "server")
-	tool(k.t, "git", "archive", "--output", archive, releasedCommit)
+	tool(k.t, "git", "archive", "--output", archive, commit)
 	tool(k.t, "tar", "-xf", archive, "-C", dir)
 	tool(k.t, "go", "build", "-C", dir, "-buildvcs=false", "-ldflags=-w", "-o", k.images["released"], "./cmd/latchkey")
 	k.run("helm install latchkey " + released + " --set image=released --wait")
@@ -59,25 +62,21 @@ func (k *kubelet) requireQuorumKept() {
 	}
 }
 
-// The control for TestKubernetesUpgrade: under chart 0.1, the same upgrade loses the quorum.
+// The control for TestKubernetesUpgrade: under chart 0.1, an update with one pod down loses the quorum.
 func TestKubernetesRollingUpdateLosesTheQuorum(t *testing.T) {
 	k := newKubelet(t)
-	if k.upgradeWithOnePodDown("helm upgrade latchkey "+k.installReleased()+" --set image=current") || k.fewestReady > 1 {
+	released := k.installReleased(firstChartCommit)
+	if k.upgradeWithOnePodDown("helm upgrade latchkey "+released+" --set image=released,podAnnotations.changed=once") || k.fewestReady > 1 {
 		t.Error("the StatefulSet controller kept the quorum by itself")
 	}
 }
 
-// An installation of chart 0.1 upgrades while a pod is down, rolls back, and keeps its quorum throughout.
+// An installation of the latest release upgrades while a pod is down, rolls back, and keeps its quorum throughout.
 func TestKubernetesUpgrade(t *testing.T) {
 	k := newKubelet(t)
-	k.installReleased()
+	k.installReleased(latestCommit)
 	l := &load{podRunner: k.podRunner}
 	l.start()
-	for _, values := range []string{"image=released", "image=current,replicas=5"} {
-		if out, ok := k.try(helmUpgrade + "--set " + values); ok || !strings.Contains(out, "pre-upgrade") {
-			t.Fatalf("the hook accepted %s: %s", values, out)
-		}
-	}
 	if !k.upgradeWithOnePodDown(helmUpgrade + "--set image=current,holdClusterVersion=true") {
 		t.Fatal("the upgrade took a pod that the quorum needs")
 	}

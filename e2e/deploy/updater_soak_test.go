@@ -4,12 +4,8 @@ package deploy
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 )
-
-// recreateCommit has the released chart whose updater has the strategy Recreate.
-const recreateCommit = "2aaab8f"
 
 // abandonUpdater kills the ready updater and leaves its pod in a phase. No kubelet confirms the pod's deletion.
 func (k *kubelet) abandonUpdater(phase string) {
@@ -29,17 +25,10 @@ func (k *kubelet) abandonUpdater(phase string) {
 
 // Neither an evicted updater nor one on a dead machine blocks an upgrade.
 func TestKubernetesLostUpdater(t *testing.T) {
-	k, dir := newKubelet(t), t.TempDir()
-	archive := filepath.Join(dir, "chart.tar")
-	tool(t, "git", "archive", "--output", archive, recreateCommit, chart)
-	tool(t, "tar", "-xf", archive, "-C", dir)
 	const wait = " --wait --timeout 2m"
-	k.run("helm install latchkey " + filepath.Join(dir, chart) + " --set image=current" + wait)
-	// The strategy can change in both directions.
-	k.run(helmUpgrade + wait)
-	k.run("helm rollback latchkey 1" + wait)
-
-	// The first upgrade is from the released chart. It waits as Helm 3 does.
+	k := newKubelet(t)
+	k.run(helmInstall + "--set image=current" + wait)
+	// The first upgrade waits as Helm 3 does.
 	for _, upgrade := range []struct{ image, flags string }{{"next", " --wait=legacy"}, {"current", ""}} {
 		k.abandonUpdater("Failed")  // evicted by its kubelet
 		k.abandonUpdater("Running") // on a dead machine

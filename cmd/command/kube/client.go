@@ -86,9 +86,6 @@ func (c *Client) call(ctx context.Context, method, path string, in fields, out a
 	}
 	req.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
 	req.Header.Set("Content-Type", "application/json")
-	if method == http.MethodPatch {
-		req.Header.Set("Content-Type", "application/merge-patch+json")
-	}
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return err

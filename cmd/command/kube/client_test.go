@@ -84,28 +84,25 @@ func TestUpdaterStep(t *testing.T) {
 // The Latchkey cluster is down in every case.
 func TestPrepareUpgrade(t *testing.T) {
 	for _, test := range []struct {
-		name, strategy string
-		from, to       int
-		scales, ok     bool
-		write          string
+		name       string
+		from, to   int
+		scales, ok bool
 	}{
-		{"absent", "", 0, 3, false, true, ""},
-		{"db", "OnDelete", 3, 3, true, true, ""},
-		{"db", "OnDelete", 0, 3, true, true, ""},
-		{"db", "OnDelete", 3, 1, true, false, ""},
-		{"db", "OnDelete", 3, 5, true, false, ""},
-		{"db", "RollingUpdate", 3, 5, false, false, ""},
-		{"db", "RollingUpdate", 3, 3, false, true, `PATCH db {"spec":{"updateStrategy":{"rollingUpdate":null}}}`},
+		{"absent", 0, 3, false, true},
+		{"db", 3, 3, true, true},
+		{"db", 0, 3, true, true},
+		{"db", 3, 1, true, false},
+		{"db", 3, 5, true, false},
 	} {
 		set, _ := fixture("")
-		set.Spec.Replicas, set.Spec.UpdateStrategy.Type = test.from, test.strategy
+		set.Spec.Replicas = test.from
 		c, writes := serve(t, set, nil)
 		scaled := false
 		err := c.Prepare(t.Context(), Upgrade{Name: test.name, Replicas: test.to, Log: slog.New(slog.DiscardHandler), Scale: func(_ context.Context, from int) error {
 			scaled = from == test.from
 			return errors.New("down")
 		}})
-		if scaled != test.scales || (err == nil) != test.ok || writes.String() != test.write {
+		if scaled != test.scales || (err == nil) != test.ok || writes.Len() > 0 {
 			t.Errorf("%+v: scaled: %v, write: %s, error: %v", test, scaled, writes, err)
 		}
 	}

@@ -24,7 +24,6 @@ type statefulSet struct {
 	Spec     struct {
 		Replicas, MinReadySeconds int
 		Selector                  struct{ MatchLabels map[string]string }
-		UpdateStrategy            struct{ Type string }
 	}
 	Status struct {
 		ObservedGeneration int64

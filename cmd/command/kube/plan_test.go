@@ -10,7 +10,7 @@ import (
 // fixture returns a StatefulSet with a pod for each word. A pod is outdated and has been ready for an hour, unless its word says otherwise.
 func fixture(words string) (*statefulSet, []*pod) {
 	set := &statefulSet{Metadata: metadata{Name: "db"}}
-	set.Spec.MinReadySeconds, set.Spec.UpdateStrategy.Type, set.Status.UpdateRevision = 30, "OnDelete", "new"
+	set.Spec.MinReadySeconds, set.Status.UpdateRevision = 30, "new"
 	var pods []*pod
 	for i, word := range strings.Fields(words) {
 		set.Spec.Replicas++

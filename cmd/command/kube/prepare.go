@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"time"
 )
 
@@ -29,17 +28,6 @@ func (c *Client) Prepare(ctx context.Context, u Upgrade) error {
 		return nil // Argo CD runs the hook before an installation too
 	} else if err != nil {
 		return err
-	}
-	if set.Spec.UpdateStrategy.Type != "OnDelete" {
-		if u.Replicas != set.Spec.Replicas {
-			return fmt.Errorf("cannot change replicas in the upgrade from chart 0.1; upgrade with replicas=%d first", set.Spec.Replicas)
-		}
-		// Helm sets the type. If this patch owned it, a rollback would keep OnDelete without an updater.
-		patch := fields{"spec": fields{"updateStrategy": fields{"rollingUpdate": nil}}}
-		if err := c.call(ctx, http.MethodPatch, c.setPath(u.Name), patch, nil); err != nil {
-			return fmt.Errorf("clear rollingUpdate of StatefulSet %s: %w", u.Name, err)
-		}
-		return nil
 	}
 	if u.Replicas != set.Spec.Replicas && set.Spec.Replicas > 0 {
 		if err := u.Scale(ctx, set.Spec.Replicas); err != nil {

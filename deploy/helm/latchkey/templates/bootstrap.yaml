@@ -8,7 +8,7 @@ metadata:
   labels: {{- include "latchkey.labels" . | nindent 4 }}
 data:
   LATCHKEY_INITIAL_CLUSTER: {{ include "latchkey.members" . | quote }}
-  # The pod template overrides this with "auto", which a restarting pod of chart 0.1 would reject.
+  # The pod template overrides this with "auto", unless clusterState is "existing".
   LATCHKEY_INITIAL_CLUSTER_STATE: existing
 {{- if not .Values.tokenSecret }}
 {{- $secret := lookup "v1" "Secret" .Release.Namespace (printf "%s-token" $name) }}

@@ -73,7 +73,7 @@ metadata:
   labels: {{- include "latchkey.labels" . | nindent 4 }}
   annotations: {{- toYaml $hook | nindent 4 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $set }}], verbs: [get, patch]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $set }}], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -31,7 +31,7 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
 {{- $name := include "latchkey.name" . }}
 {{- $scheme := include "latchkey.scheme" . }}
 {{- $url := printf "%s://$(POD_NAME).%s" $scheme (include "latchkey.domain" .) }}
-{{- /* After --reuse-values, the values that chart 0.1 lacked have no defaults. */}}
+{{- /* After --reuse-values, a value is absent if the chart of the first installation lacked it. */}}
 {{- $backup := .Values.backup | default dict }}
 {{- $zoneFrom := .Values.zoneFrom | default "pod" }}
   serviceName: {{ $name }}-peers
@@ -151,7 +151,6 @@ spec: {{- include "latchkey.statefulSetSpec" . }}
             {{- if .Values.changeToken }}
             - {name: LATCHKEY_CHANGE_CLUSTER_TOKEN, value: "true"}
             {{- end }}
-            # Release 1.0 would reject the flag after a rollback of the image.
             - name: LATCHKEY_COMPACT_NEAR_QUOTA
               value: {{ include "latchkey.compactNearQuota" . | quote }}
             {{- if eq $zoneFrom "pod" }}
