@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -122,7 +123,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m shardmap.Map, version uint32, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
+func startRouter(t *testing.T, m shardmap.Map, version uint32, applied contract.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
@@ -267,6 +268,8 @@ func (c *commandCount) Applied(string, bool, time.Duration) { c.Add(1) }
 func (*commandCount) LeaseGranted(int64)                    {}
 func (*commandCount) LeasesEnded(int, int)                  {}
 func (*commandCount) LeaseRenewed()                         {}
+func (*commandCount) LeaseExpired(int64, bool)              {}
+func (*commandCount) KeyDetached(int64, []byte, int64)      {}
 func (*commandCount) Swept(time.Duration, time.Duration)    {}
 
 func (e *env) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {

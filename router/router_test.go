@@ -26,6 +26,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -45,7 +46,7 @@ type fixedSystem struct{ state system.State }
 func (m fixedSystem) State() *system.State { return &m.state }
 
 // newestUsers is a user store whose read barriers always pass.
-type newestUsers struct{ UserStore }
+type newestUsers struct{ contract.UserStore }
 
 func (newestUsers) ConfirmUsers(context.Context) error { return nil }
 

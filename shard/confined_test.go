@@ -37,7 +37,7 @@ func TestLocalClosingStopsAtAFreeze(t *testing.T) {
 		var published revset.Set
 		published.Add(time.Now(), revset.Interval{First: 7, Last: 9})
 		var reported []revset.Interval
-		d.Connect(publishHook{adaptOthers(deadShards{}), func(p contract.Published) {
+		d.Connect(publishHook{deadShards{}, func(p contract.Published) {
 			reported = p.Confined
 			d.ResolveWithin(&published) // the store is at the Freeze's revision, but the stage is still idle
 		}})

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
@@ -31,7 +32,7 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 		}
 		for _, step := range []struct {
 			name          string
-			others        OtherShards
+			others        contract.OtherShards
 			command       raft.Command
 			holds, deltas int
 		}{

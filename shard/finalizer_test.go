@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard/commit"
@@ -51,6 +52,20 @@ func (deadShards) WritesDeltas() bool { return true }
 func (deadShards) PreparesLess() bool { return false }
 
 func (deadShards) End(context.Context, uint64, lease.Ref) error { return raft.ErrNotLeader }
+
+func (deadShards) Unregisters() bool { return false }
+
+func (deadShards) WritesJournal() bool { return false }
+
+func (deadShards) Successors(uint64) []uint64 { return nil }
+
+func (deadShards) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.Ref, error) {
+	return nil, nil
+}
+
+func (deadShards) KeepalivePending(int64) bool { return false }
+
+func (deadShards) Published(contract.Published) {}
 
 // A shard without a leader delays the end of only those leases that have keys there.
 func TestEndsPastADeadShard(t *testing.T) {

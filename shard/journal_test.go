@@ -8,13 +8,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // journalShards are those of a cluster whose version may allow a journal.
 type journalShards struct {
 	deadShards
-	fallbacks
 
 	allowed bool
 }
@@ -33,13 +33,12 @@ func TestWhenTheJournalIsWritten(t *testing.T) {
 		}
 		for i, step := range []struct {
 			name      string
-			others    OtherShards
+			others    contract.OtherShards
 			markErr   error
 			marks     int
 			journaled bool
 		}{
 			{"before Connect", nil, nil, 0, false},
-			{"with the released interface", deadShards{}, nil, 0, false},
 			{"with an earlier node", journalShards{}, nil, 0, false},
 			{"with a failing disk", journalShards{allowed: true}, errors.New("no space"), 1, false},
 			{"after the mark", journalShards{allowed: true}, nil, 2, true},

@@ -43,7 +43,7 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 	d.replica, d.observer, d.log = r, unobserved{}, slog.New(slog.DiscardHandler)
 	d.sweeper = newSweeper(d.store, nil, d.observer, d.log)
 	d.sweeper.close() // recovery needs no physical compaction
-	if err := replica.Replay(d.startRun); err != nil {
+	if err := replica.Replay(d); err != nil {
 		return nil, fmt.Errorf("apply log of shard %d: %w", r.ShardID(), err)
 	}
 	o.shards[r.ShardID()] = &offlineShard{d, replica}

@@ -205,7 +205,7 @@ func (o *opened) systemState() (*replica, *system.State, error) {
 	}
 	m, err := system.Open(o.state.DB, raft.Prefix(shardmap.SystemShard, r.Replica().ReplicaID()))
 	if err == nil {
-		err = r.Replay(raft.WithoutOverflow(m))
+		err = r.Replay(m)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: system shard: %w", o.Path, err)

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"os"
 	"sync"
@@ -127,6 +128,8 @@ func (r *registerRun) Finish() error {
 	}
 	return nil
 }
+
+func (r *registerRun) Overflow() iter.Seq2[[]byte, []byte] { return nil }
 
 func (r *registerRun) Publish() {
 	r.m.mu.Lock()

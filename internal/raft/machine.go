@@ -1,6 +1,10 @@
 package raft
 
-import "github.com/cockroachdb/pebble/v2"
+import (
+	"iter"
+
+	"github.com/cockroachdb/pebble/v2"
+)
 
 // Machine is a replicated state machine. It stores its state in the node's Pebble, under the replica's Prefix. These
 // methods are called by one goroutine at a time. A machine provides and synchronizes its own read methods.
@@ -25,6 +29,9 @@ type Run interface {
 	Begin() error
 	// Finish puts the last changes into the batch, before it is committed.
 	Finish() error
+	// Overflow is called after Finish. It returns the records that exceed MaxBatchBytes and are to be set in addition to
+	// the batch, in key order, or nil if there are none. None of their keys is in the batch.
+	Overflow() iter.Seq2[[]byte, []byte]
 	// Publish makes the committed changes visible to readers.
 	Publish()
 }

@@ -175,8 +175,8 @@ func (o *Offline) read(index uint64) ([]raftpb.Entry, error) {
 }
 
 // Replay applies to the state all entries of the log that it lacks.
-func (o *Offline) Replay(startRun StartRun) error {
-	o.replica.startRun = startRun
+func (o *Offline) Replay(m Machine) error {
+	o.replica.machine = m
 	if _, err := o.state.Open(nil); err != nil {
 		return err
 	}

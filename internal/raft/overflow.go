@@ -14,34 +14,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MaxBatchBytes is the Pebble batch size at which an OverflowingRun diverts further records to its overflow. A small
+// MaxBatchBytes is the Pebble batch size at which a Run diverts further records to its overflow. A small
 // command can reach it by changing many keys. It is larger than the entries that dragonboat applies at once.
 const MaxBatchBytes = 96 << 20
 
 // overflowTableBytes is the uncompressed size of each SSTable written for a run that overflows its Pebble batch.
 const overflowTableBytes = 64 << 20
-
-// OverflowingRun is a Run whose changes may exceed the size of a Pebble batch.
-type OverflowingRun interface {
-	Run
-
-	// Overflow is called after Finish. It returns the records that are to be set in addition to the batch,
-	// in key order, or nil if there are none. None of their keys is in the batch.
-	Overflow() iter.Seq2[[]byte, []byte]
-}
-
-// StartRun starts a run of commands whose changes go into b and into the run's overflow.
-type StartRun func(b *pebble.Batch) OverflowingRun
-
-// WithoutOverflow returns the StartRun of a machine that puts all its changes into the batch.
-func WithoutOverflow(m Machine) StartRun {
-	return func(b *pebble.Batch) OverflowingRun { return batchRun{m.Apply(b)} }
-}
-
-type batchRun struct{ Run }
-
-// Overflow returns no records.
-func (batchRun) Overflow() iter.Seq2[[]byte, []byte] { return nil }
 
 // ingest commits a batch and its overflow atomically, by ingesting them as SSTables. The tables cannot become durable before
 // the replica's earlier batches: all contain the progress key, and Pebble flushes overlapping memtables before it ingests.

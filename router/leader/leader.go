@@ -1,4 +1,4 @@
-// Package leader is the part of the contract by which a gateway calls a data shard's leader: on its own node,
+// Package leader declares how a gateway calls a data shard's leader: on its own node,
 // on another, or through a holder of the shard.
 package leader
 
@@ -22,14 +22,15 @@ import (
 // A call is made once. If it finds no leader or certainly had no effect, it returns raft.ErrNotLeader or
 // raft.ErrNotApplied. A write with an unknown outcome returns raft.ErrTimeout.
 type Leader interface {
-	Core
+	leases
+	transactions
+	Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (result any, err error)
 	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
+	Confirm(ctx context.Context) (index uint64, err error)
 	CommitBound(ctx context.Context) (index uint64, err error)
-	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
-	RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error)
-	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
-	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
-	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
+	Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
+	Raise(ctx context.Context, f shard.Fence) (index uint64, err error)
+	SweepTo(ctx context.Context, rev int64) error
 }
 
 // Unbatched is embedded by a Leader that takes only single writes and renewals.
@@ -47,17 +48,16 @@ func (Unbatched) RenewBatch(context.Context, contract.AuthEpoch, []int64) (ttls 
 
 var _ Leader = (*shard.Data)(nil)
 
-// Core has the calls that Leader shares with the released router.Leader, so it cannot change.
-type Core interface {
-	transactions
-	Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (result any, err error)
-	Confirm(ctx context.Context) (index uint64, err error)
-	Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
-	Raise(ctx context.Context, f shard.Fence) (index uint64, err error)
-	SweepTo(ctx context.Context, rev int64) error
+// leases has the calls for the leases that a shard owns or has keys of.
+type leases interface {
+	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
+	RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error)
+	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
+	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
 	AwaitEnded(ctx context.Context, id int64) error
 	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
 	Drop(ctx context.Context, ended []lease.Ref) error
+	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
 }
 
 // transactions has the steps of cross-shard transactions.

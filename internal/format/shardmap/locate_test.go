@@ -1,4 +1,4 @@
-package placement
+package shardmap
 
 import (
 	"bytes"
