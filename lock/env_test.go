@@ -128,8 +128,6 @@ func startRouter(t *testing.T, m shardmap.Map, version uint32, applied contract.
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
 	host, err := raft.OpenHost(raft.HostConfig{
-		MarkJournal: func() error { return nil },
-
 		Dir: "/raft", Name: "test", NodeHostID: hostID, Address: "here",
 		Resolve:      func(id string) (string, bool) { return "here", id == hostID },
 		DeploymentID: 1, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 1, ElectionTicks: 10,

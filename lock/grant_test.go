@@ -6,7 +6,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -70,28 +69,4 @@ func TestSessionLifeCountsFromBeforeTheCommand(t *testing.T) {
 			e.t.Errorf("got %+v, %v; want %+v", g, err, want)
 		}
 	})
-}
-
-// A replica of an older release would stop at a field that it does not know.
-func TestCommandAsksForNoRenewalBelowVersion15(t *testing.T) {
-	for _, mode := range []contract.Mode{contract.Single, contract.Grouped} {
-		runAtVersion(t, whole, 14, func(e *env) {
-			e.grant(1)
-			p, c := e.Prepare(e.ctx(), &Request{Name: "l", Session: 1})
-			w := &contract.Write{Request: c}
-			if mode == contract.Grouped {
-				w.Payload, _ = proto.Marshal(c)
-			}
-			e.router.Backend().Write(e.ctx(), contract.Batch{Writes: []*contract.Write{w}, Mode: mode, Waiting: func() {}})
-			var sent lockcmd.Command
-			if check(e.t, proto.Unmarshal(w.Payload, &sent)); sent.Renew || c.Renew {
-				e.t.Error("the command asks for a renewal")
-			}
-			result, _ := w.Result.(*lockcmd.Result)
-			p.Settle(result, w.Err)
-			if g, err := p.Finish(e.ctx()); err != nil || g[0].TTL == 0 || e.renewals.Load() != 1 {
-				e.t.Errorf("%d renewals: %v, %v", e.renewals.Load(), g, err)
-			}
-		})
-	}
 }

@@ -836,7 +836,7 @@ func TestHashIsOfOneRevision(t *testing.T) {
 		if err != nil || at != rev {
 			t.Fatalf("HashKV(%d): %d, %v", rev, at, err)
 		}
-		history, _, _, err = v.HashRetained(rev)
+		history, _, _, err = v.SumRetained(rev)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -26,9 +26,6 @@ var (
 // content. Retry with a new View.
 var ErrReplaced = errors.New("mvcc: store was replaced under the view")
 
-// ErrJournaled is returned by HashRetained if the journal has retained changes. SumRetained covers those.
-var ErrJournaled = errors.New("mvcc: the history cannot be hashed in key order")
-
 // ErrCorrupt is returned when stored data is malformed or inconsistent.
 var ErrCorrupt = errors.New("mvcc: corrupt data")
 

@@ -251,9 +251,6 @@ func TestLargePastReadOfTheJournal(t *testing.T) {
 		return nil
 	}))
 	same(t, "stream", &pb.RangeResponse{Kvs: streamed}, &pb.RangeResponse{Kvs: want.Kvs})
-	if _, _, _, err := v.HashRetained(0); !errors.Is(err, ErrJournaled) {
-		t.Errorf("hash in key order: %v", err)
-	}
 }
 
 func TestDamagedJournalDoesNotOpen(t *testing.T) {

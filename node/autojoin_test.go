@@ -38,7 +38,7 @@ func (c *cluster) awaitVoters() {
 	s := c.machines[0].node.changes()
 	for _, m := range c.machines {
 		until(c.t, m.name+" to vote", func() bool {
-			return len(s.State().Nodes) == len(c.machines) && s.State().AdmitsNodes() && s.Votes(c.t.Context(), m.idOf())
+			return len(s.State().Nodes) == len(c.machines) && s.Votes(c.t.Context(), m.idOf())
 		})
 		if m.node.cluster.ClusterID() != s.ClusterID() {
 			c.t.Fatalf("%s has another cluster", m.name)

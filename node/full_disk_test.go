@@ -3,7 +3,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -11,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -29,7 +27,6 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 	full, other := c.machines[2], c.machines[0]
 	full.setFree(500)
 	c.start(c.machines...)
-	until(t, "the cluster version", func() bool { return full.node.cluster.State().ReportsSpace() })
 	full.setFree(5)
 	until(t, "the withdrawal", func() bool { return len(full.node.replicas.Serving()) == 0 })
 	own := full.node.backend(true).Maintenance
@@ -58,21 +55,4 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 	}
 	c.stop(full, other)
 	check(t, other.launch(nil, "--feature-gates=InitialCorruptCheck=true"))
-}
-
-func TestShortDiskRaisesTheAlarmForOlderNodes(t *testing.T) {
-	t.Parallel()
-	c, dir := newRestoring(t, 3)
-	var file bytes.Buffer
-	check(t, backup.Save(&file, 1, func(b *backup.Writer) error {
-		b.ClusterVersion(14)
-		return nil
-	}))
-	storeBackup(t, dir, time.Hour, file.Bytes())
-	m := c.machines[0]
-	m.flags = append(m.flags, "--hold-cluster-version")
-	m.setFree(500)
-	c.start(c.machines...)
-	m.setFree(10)
-	until(t, "the alarm", func() bool { return len(m.node.cluster.Alarms()) == 1 })
 }

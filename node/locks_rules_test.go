@@ -208,7 +208,6 @@ var writeRules = map[string]struct {
 		r.acquire(lockOf("o", r.session("o", "0")), "permission denied", "grouped")
 	}},
 	"renewal": {"", func(r *ruleTest) {
-		until(r.T, "the cluster version", func() bool { return r.m.node.cluster.State().RenewsInAcquires() })
 		session := r.session()
 		r.acquire(&latchkeyv1.AcquireRequest{LockKey: "a", SessionId: session}, "", "grouped")
 		r.acquire(&latchkeyv1.AcquireRequest{LockKey: "n", SessionId: session}, "", "lease")
@@ -232,7 +231,7 @@ func TestRulesHoldForSingleAndGroupedCalls(t *testing.T) {
 				c := newCluster(t, 1, strings.Fields("--initial-splits=m --bcrypt-cost=4 "+rule.flags)...)
 				c.start(c.machines...)
 				m := c.machines[0]
-				until(t, "lock commands", func() bool { return m.node.cluster.State().CommandsLocks() && len(m.node.router.Leaderless()) == 0 })
+				until(t, "leaders", func() bool { return len(m.node.router.Leaderless()) == 0 })
 				rule.test(&ruleTest{T: t, m: m, conn: m.plainConn(t), mode: mode, caller: t.Context(), root: t.Context()})
 			})
 		}

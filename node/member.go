@@ -44,9 +44,9 @@ func (n *Node) newMember(o *Options) (err error) {
 		Storage: raft.HostConfig{
 			DB: n.state, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
-			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal, MarkJournal: n.dir.MarkJournal,
+			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal,
 		},
-		RaftDir: n.dir.Raft, Defragment: n.defragment, Space: n.space.Level, CheckSpace: n.space.Check,
+		RaftDir: n.dir.Raft, MarkJournal: n.dir.MarkJournal, Defragment: n.defragment, Space: n.space.Level, CheckSpace: n.space.Check,
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),

@@ -170,34 +170,28 @@ func compareShard(t *testing.T, c verify.Config, id uint64) (got comparison) {
 	return got
 }
 
-// A node compares one kind of hash, whether or not it has seen the version rise, and finds damage with either kind.
+// The check finds damage in ordinary records and in the journal.
 func TestCorruptionCheckWithJournal(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.machines...)
 	first, odd := c.machines[0], c.machines[1]
-	compare := func(when string, format int, want ...uint64) {
+	compare := func(when string, want ...uint64) {
 		t.Helper()
-		for _, m := range c.machines {
-			until(t, "the version to rise", verify.ConfigOf(m.node.member, nil).Journals)
-		}
-		for _, seen := range []bool{false, true} {
-			cfg := verify.ConfigOf(first.node.member, nil)
-			cfg.Journals = func() bool { return seen }
-			for id := range cfg.Shards() {
-				var got comparison
-				until(t, "all nodes to take part", func() bool {
-					got = compareShard(t, cfg, id)
-					return got.nodes == 3
-				})
-				if !slices.Equal(got.accused, want) {
-					t.Fatalf("%s, version seen %v: %+v", when, seen, got)
-				}
+		cfg := verify.ConfigOf(first.node.member, nil)
+		for id := range cfg.Shards() {
+			var got comparison
+			until(t, "all nodes to take part", func() bool {
+				got = compareShard(t, cfg, id)
+				return got.nodes == 3
+			})
+			if !slices.Equal(got.accused, want) {
+				t.Fatalf("%s: %+v", when, got)
 			}
 		}
-		if got := odd.node.dir.Identity().Format; got != format {
-			t.Errorf("%s: directory format %d, want %d", when, got, format)
-		}
+	}
+	if got := odd.node.dir.Identity().Format; got != 6 {
+		t.Errorf("the directory has format %d, want one that allows a journal", got)
 	}
 	falsify := func(from, to string) {
 		c.stop(odd)
@@ -208,16 +202,16 @@ func TestCorruptionCheckWithJournal(t *testing.T) {
 	c.put("k", "right-value")
 	c.holds("k", "right-value")
 	falsify("right-value", "wrong-value")
-	compare("with a damaged key", 2, oddID)
+	compare("with a damaged key", oddID)
 	falsify("wrong-value", "right-value")
-	compare("without a journal", 2)
+	compare("without a journal")
 	_, err := latchkeyv1.NewLocksClient(first.plainConn(t)).Acquire(t.Context(), &latchkeyv1.AcquireRequest{
 		LockKey: "l", ClientId: "c", RequestId: "1", LeaseTimeMs: 600_000, Metadata: "right-lock",
 	})
 	check(t, err)
-	compare("with a journal", 6)
+	compare("with a journal")
 	falsify("right-lock", "wrong-lock")
-	compare("with a damaged journal", 6, oddID)
+	compare("with a damaged journal", oddID)
 }
 
 type discardedBackup struct{ io.Writer }

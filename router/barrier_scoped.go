@@ -12,6 +12,9 @@ import (
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.
 
+// errUnconfirmed is returned if a holder cannot confirm a scoped barrier. The ordinary barrier then decides.
+var errUnconfirmed = errors.New("the holder did not confirm the scoped barrier")
+
 // confirmScope passes a read barrier that need only cover the commands in scope. A nil scope covers the whole shard.
 func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *contract.Scope) error {
 	if scope == nil {
@@ -42,8 +45,7 @@ func (s *localShard) scopedBarrier(ctx context.Context, scope *contract.Scope) e
 func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) error {
 	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_ScopedBarrier{ScopedBarrier: true}})
 	if err == nil && !a.GetConfirmed() {
-		// The holder did not confirm the barrier, perhaps because it runs an earlier release, which silently ignores this query.
-		return errors.ErrUnsupported
+		return errUnconfirmed
 	}
 	return err
 }

@@ -71,7 +71,7 @@ func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
 func (h servingReplica) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
 	a = new(holder.Answer)
 	if q.GetRevision() == 0 {
-		except, _, _ := keys.CutSet(q.GetExcept()) // the keys to skip; an older gateway sends none
+		except, _, _ := keys.CutSet(q.GetExcept()) // the keys to skip, if any
 		var size int64
 		err = h.d.everyKey(ctx, q.GetLease(), except, func(key []byte) error {
 			// This only collects references to the keys, so the memory budget can be charged afterwards.

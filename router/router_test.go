@@ -73,8 +73,6 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 	}
 	s := &testCluster{db: db, shards: make(map[uint64]*shard.Data)}
 	host, err := raft.OpenHost(raft.HostConfig{
-		MarkJournal: func() error { return nil },
-
 		Dir: "/raft", Name: "test", NodeHostID: hostID, Address: "here",
 		Resolve:      func(id string) (string, bool) { return "here", id == hostID },
 		DeploymentID: 1, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 1, ElectionTicks: 10,
@@ -122,17 +120,10 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 		Order: order, UserStore: newestUsers{}, Self: 1, Shards: s.shards, Timeout: 7 * time.Second, WideWrites: true,
 	})
 	for _, d := range s.shards {
-		d.Connect(withDeltas{s.Router})
+		d.Connect(s.Router)
 	}
 	return s
 }
-
-// withDeltas serves the shards' per-batch version checks without reading Router.system, which tests replace.
-type withDeltas struct{ *Router }
-
-func (withDeltas) WritesDeltas() bool { return true }
-
-func (withDeltas) WritesJournal() bool { return true }
 
 // tally is an oracle that always leads.
 type tally struct {
@@ -403,6 +394,7 @@ func TestRightsComeFirst(t *testing.T) {
 			}
 		}
 		s.system = fixedSystem{system.State{Map: two, Order: system.OrderRecord{Compacted: 3}, Auth: users}}
+		s.crossShardWrites = false
 		for _, sender := range []struct {
 			id   auth.Identity
 			want error
@@ -768,8 +760,8 @@ type backupContent struct {
 func readBackup(t *testing.T, backup []byte) backupContent {
 	t.Helper()
 	in := bytes.NewReader(backup)
-	magic := make([]byte, len("latchkey backup 1\n"))
-	if _, err := io.ReadFull(in, magic); err != nil || string(magic) != "latchkey backup 1\n" {
+	magic := make([]byte, len("latchkey backup 2\n"))
+	if _, err := io.ReadFull(in, magic); err != nil || string(magic) != "latchkey backup 2\n" {
 		t.Fatalf("magic %q, %v", magic, err)
 	}
 	var b backupContent

@@ -58,7 +58,7 @@ func (l unreliableLeader) Abort(ctx context.Context, id commit.ID) (commit.Outco
 
 // lateFinishes delays the Finish commands of a primary shard, so that the participants keep their key locks.
 type lateFinishes struct {
-	withDeltas
+	*Router
 	delay time.Duration
 }
 
@@ -86,7 +86,7 @@ func TestLostDecisionResponseKeepsTheCommitAtomic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
 		defer s.close(t)
-		s.shards[2].Connect(lateFinishes{withDeltas{s.Router}, time.Second})
+		s.shards[2].Connect(lateFinishes{s.Router, time.Second})
 		primary := s.withUnreliablePrimary(func(context.Context) error { return raft.ErrTimeout })
 		if _, err := s.Txn(t.Context(), txnOf(put("a"), put("z"))); !errors.Is(err, raft.ErrTimeout) {
 			t.Fatalf("got %v, want an unknown outcome", err)

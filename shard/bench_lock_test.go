@@ -47,7 +47,7 @@ func benchApplyLocks(b *testing.B, g *Guard, ownLease bool) {
 	c := newDataCluster(b, 1)
 	defer c.close()
 	nd, _ := c.leader(0)
-	nd.data.Connect(journalShards{allowed: true})
+	nd.data.Connect(deadShards{})
 	granted, err := nd.data.Write(b.Context(), nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: benchSession, TTL: 3600})
 	if err != nil {
 		b.Fatal(err)

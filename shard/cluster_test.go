@@ -236,8 +236,6 @@ func (c *cluster) start(nd *testNode) {
 		level = slog.LevelDebug
 	}
 	hc := raft.HostConfig{
-		MarkJournal: func() error { return nil },
-
 		Dir: "/raft", Name: "test", NodeHostID: nodeHostID(nd.id), Address: c.addr(nd.id),
 		Resolve:      func(id string) (string, bool) { return id, true },
 		DeploymentID: 7, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20,

@@ -9,17 +9,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
-// earlierShards simulates a cluster with a node that cannot read deltas.
-type earlierShards struct{ deadShards }
-
-func (earlierShards) WritesDeltas() bool { return false }
-
-// Deltas are written only if all nodes can read them, and a compaction leaves none. Key locks survive a restart either way.
+// A compaction leaves no deltas. Key locks survive a restart either way.
 func TestWhenDeltasAreWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
@@ -32,18 +26,12 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 		}
 		for _, step := range []struct {
 			name          string
-			others        contract.OtherShards
 			command       raft.Command
 			holds, deltas int
 		}{
-			{"before Connect", nil, prepare(1), 1, 0},
-			{"with an earlier node", earlierShards{}, prepare(2), 2, 0},
-			{"without one", deadShards{}, prepare(3), 3, 2},
-			{"a compaction", deadShards{}, raft.Command{Kind: raft.Kind(kindSweep), Payload: []byte{2}}, 3, 0},
+			{"the first Prepare", prepare(1), 1, 2},
+			{"a compaction", raft.Command{Kind: raft.Kind(kindSweep), Payload: []byte{2}}, 1, 0},
 		} {
-			if step.others != nil {
-				d.Connect(step.others)
-			}
 			d.replica.Between(func() { applyOrdered(t, d, step.command) })
 			if n := countKeys(t, d.db, append(slices.Clip(d.prefix), 'd')); n != step.deltas {
 				t.Errorf("%s: %d deltas, want %d", step.name, n, step.deltas)

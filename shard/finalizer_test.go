@@ -47,15 +47,7 @@ func (deadShards) Open(context.Context, commit.ID) bool { return false }
 
 func (deadShards) EndsTogether() bool { return false }
 
-func (deadShards) WritesDeltas() bool { return true }
-
-func (deadShards) PreparesLess() bool { return false }
-
 func (deadShards) End(context.Context, uint64, lease.Ref) error { return raft.ErrNotLeader }
-
-func (deadShards) Unregisters() bool { return false }
-
-func (deadShards) WritesJournal() bool { return false }
 
 func (deadShards) Successors(uint64) []uint64 { return nil }
 

@@ -136,7 +136,7 @@ func (r *run) changeMember(p memberCommand) (reason string, err error) {
 		r.out.set(nodeKey(n.ID), n)
 	}
 	r.out.set(clusterKey(), s.Cluster)
-	return "", r.raiseVersion(s)
+	return "", r.followAnnouncements(s)
 }
 
 // refuses returns why a change of members is not made, nil if it is. n is the member that it concerns.

@@ -1,7 +1,6 @@
 package system
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/format/quota"
@@ -19,20 +18,5 @@ func TestALateQuotaCommandChangesNothing(t *testing.T) {
 			t.Fatalf("step %d: applied is %v", i, got)
 		}
 		s.reloaded()
-	}
-}
-
-func TestAQuotaNeedsTheClusterVersion(t *testing.T) {
-	c := startOracle(t, func(string) {})
-	set := func() error { return c.SetQuota(t.Context(), []byte("t/"), func(q *quota.Quota) { q.Keys = 2 }) }
-	if err := set(); !errors.Is(err, quota.ErrVersion) {
-		t.Fatalf("got %v, want %v", err, quota.ErrVersion)
-	}
-	self := NodeRecord{ID: 1, Name: "a", Instance: "directory"}
-	if _, err := c.Bootstrap(t.Context(), self, []NodeRecord{self}, nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := set(); err != nil {
-		t.Error(err)
 	}
 }

@@ -46,24 +46,21 @@ func TestStoredTokensStayRevoked(t *testing.T) {
 	}
 }
 
-// Older nodes cannot apply a stored login, and their log reveals the token.
-func TestTokensAreStoredOnlyFromTheirVersion(t *testing.T) {
-	for version, want := range map[uint32]bool{storesTokens - 1: false, storesTokens: true} {
-		c, made := startOracle(t, func(string) {}), cluster(10)
-		made.Cluster.Version = version
-		_, err := c.propose(t.Context(), kindBootstrap, made)
-		for _, r := range enableAuth() {
-			err = errors.Join(err, c.ChangeUsers(t.Context(), r))
-		}
-		token, loginErr := c.Login(t.Context(), "u", "secret")
-		if err = errors.Join(err, loginErr); err != nil {
-			t.Fatal(err)
-		}
-		c.machine.Tokens().Open(time.Hour)
-		if _, stored := c.machine.Tokens().Use(token); stored != want || token != "secret.1" {
-			t.Errorf("version %d: token %q, stored: %v", version, token, stored)
-		}
+func TestLoginStoresItsToken(t *testing.T) {
+	c := startOracle(t, func(string) {})
+	_, err := c.propose(t.Context(), kindBootstrap, cluster(10))
+	for _, r := range enableAuth() {
+		err = errors.Join(err, c.ChangeUsers(t.Context(), r))
 	}
+	token, loginErr := c.Login(t.Context(), "u", "secret")
+	if err = errors.Join(err, loginErr); err != nil {
+		t.Fatal(err)
+	}
+	c.machine.Tokens().Open(time.Hour)
+	if _, stored := c.machine.Tokens().Use(token); !stored || token != "secret.1" {
+		t.Errorf("token %q, stored: %v", token, stored)
+	}
+
 }
 
 // enableAuth returns the requests that add root and the user u, and enable auth.

@@ -106,16 +106,3 @@ func TestClusterOfALaterVersion(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// What came with a version is not used in the one before. The numbers are those of programs that exist, and never change.
-func TestWhatVersionsAllow(t *testing.T) {
-	for version, allowed := range map[uint32]func(*State) bool{
-		3: (*State).CommitsWide, 4: (*State).EndsTogether, 5: (*State).PreparesLess, 7: (*State).WritesDeltas,
-		14: (*State).WritesJournal,
-	} {
-		before, from := &State{Cluster: ClusterRecord{Version: version - 1}}, &State{Cluster: ClusterRecord{Version: version}}
-		if allowed(before) || !allowed(from) {
-			t.Errorf("what came with version %d is allowed before it: %v, in it: %v", version, allowed(before), allowed(from))
-		}
-	}
-}

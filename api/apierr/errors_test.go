@@ -91,7 +91,6 @@ func TestToStatus(t *testing.T) {
 		{system.ErrLearnerBehind, codes.FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader"},
 		{system.ErrNotStarted, codes.Unknown, "etcdserver: re-configuration failed due to not enough started members"},
 		{system.ErrUnhealthy, codes.Unknown, "etcdserver: unhealthy cluster"},
-		{system.ErrVersion, codes.FailedPrecondition, "latchkey: cannot change membership: a node runs an older version or has never started; upgrade and start all nodes first"},
 		{lock.ErrNotLeader, codes.Unknown, "election: not leader"},
 		{lock.ErrNoLeader, codes.Unknown, "election: no leader"},
 		{lock.ErrClosed, codes.Unavailable, "etcdserver: server stopped"},

@@ -50,7 +50,7 @@ func (t *Table) Maintain(ctx context.Context, shard Shard) {
 	var connectedSince time.Time
 	periodic.Run(ctx, round, func() {
 		if t.empty() {
-			return // always so below the cluster version that has reports
+			return
 		}
 		began := time.Now()
 		switch {

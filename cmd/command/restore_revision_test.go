@@ -35,7 +35,7 @@ func TestRevisionWarnings(t *testing.T) {
 		{"bumped above 2^53", 2027, 7, 1 << 53, true, digits + `\n.*exceed 2\^53.*`},
 	} {
 		now := time.Date(tc.year, 1, 1, 0, 0, 0, 0, time.UTC)
-		b := backup.Summary{Version: backup.Version, ClusterVersion: restore.ClockVersion, Revision: tc.saved}
+		b := backup.Summary{Version: backup.FirstVersion, ClusterVersion: restore.ClockVersion, Revision: tc.saved}
 		got := strings.Join(revisionWarnings(now, b, tc.bump, tc.explicit), "\n")
 		if !regexp.MustCompile("^" + tc.want + "$").MatchString(got) {
 			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
@@ -49,10 +49,10 @@ func TestWarningForABackupOfAnEarlierRelease(t *testing.T) {
 		backup         backup.Summary
 		explicit, want bool
 	}{
-		{"earlier release", backup.Summary{Version: backup.Version, Revision: 7}, false, true},
-		{"during an upgrade", backup.Summary{Version: backup.Version, Revision: 7, ClusterVersion: 10}, false, true},
-		{"chosen revision", backup.Summary{Version: backup.Version, Revision: 7}, true, false},
-		{"16 digits", backup.Summary{Version: backup.Version, Revision: 1_798_273_632_933_285}, false, false},
+		{"earlier release", backup.Summary{Version: backup.FirstVersion, Revision: 7}, false, true},
+		{"during an upgrade", backup.Summary{Version: backup.FirstVersion, Revision: 7, ClusterVersion: 10}, false, true},
+		{"chosen revision", backup.Summary{Version: backup.FirstVersion, Revision: 7}, true, false},
+		{"16 digits", backup.Summary{Version: backup.FirstVersion, Revision: 1_798_273_632_933_285}, false, false},
 		{"etcd", backup.Summary{Version: "etcd 3.6.0", Revision: 7}, false, false},
 	} {
 		got := strings.Join(revisionWarnings(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC), tc.backup, 0, tc.explicit), "\n")

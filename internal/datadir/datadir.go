@@ -48,7 +48,7 @@ const (
 	checkingFormat = 5
 	// journalFormat is that of a node with Identity.Journal. Earlier releases cannot read the locks in a journal.
 	journalFormat = 6
-	// cappedFormat is that of a restored node until its cluster has taken over the cap on system voters and the leader preference.
+	// cappedFormat is that of a node that was restored with a cap on system voters or a leader preference.
 	// A node with Identity.TokenChanges has it too.
 	cappedFormat = 7
 )

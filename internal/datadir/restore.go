@@ -54,20 +54,6 @@ func (r *Restore) hasNewSettings() bool {
 	return r != nil && r.Plan.Placement != r.Plan.Placement.Compatible()
 }
 
-// ForgetNewSettings removes the cap on system voters and the leader preference from the plan, so that release 1.0 can open the directory.
-// The cluster must have been created. It may be called concurrently, after Finish.
-func (d *Dir) ForgetNewSettings() error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !d.id.Restore.hasNewSettings() {
-		return nil
-	}
-	r := *d.id.Restore
-	r.Plan.Placement = r.Plan.Placement.Compatible()
-	d.id.Restore = &r
-	return d.write()
-}
-
 // Make creates the directory of a node that begins with a backup, which save writes. identity returns the node's
 // identity, with Restore set, for the SHA-256 of the backup. The steps then run before the identity is stored, and may
 // write Tables. After an error, Make removes all that it has created.

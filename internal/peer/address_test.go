@@ -180,7 +180,7 @@ func (n *tlsNode) wantLog(texts ...string) {
 func TestEnforcedAddresses(t *testing.T) {
 	n := startTLSNode(t, EnforceAddresses, nil, time.Hour)
 	urls := []string{"https://" + n.addr}
-	_, joinErr := Join(t.Context(), n.caller("192.0.2.1"), urls, Joining{})
+	_, _, joinErr := Join(t.Context(), n.caller("192.0.2.1"), urls, Joining{})
 	for _, err := range []error{joinErr, n.greet("192.0.2.1")} {
 		var refused *RefusedError
 		if !errors.As(err, &refused) || refused.Kind != RefusedAddress || !refused.Proved {

@@ -15,8 +15,6 @@ type Caller struct {
 	// Node is the ID that it claims, and Remote the address that it connects from.
 	Node   uint64
 	Remote string
-	// Unsure says that it runs an earlier release and has not proved the secret, so it may have no cluster.
-	Unsure bool
 
 	// proved is its greeting, if it has sent one. Otherwise cards are those of its opening.
 	proved *Hello
@@ -90,12 +88,10 @@ func (m *Mesh) noteCaller(conn net.Conn, o *opening, g *greeting) {
 		return
 	}
 	c := Caller{Node: o.Node, Remote: fmt.Sprint(conn.RemoteAddr()), cards: o.cards()}
-	switch {
-	case g.Node == 0:
-		c.Unsure = o.Card == nil
-	case g.Cluster == 0:
-		return
-	default:
+	if g.Node != 0 {
+		if g.Cluster == 0 {
+			return
+		}
 		c.proved = &g.Hello
 	}
 	m.cfg.Called(c)

@@ -53,7 +53,7 @@ func NewGuest(cfg Config, j Joining) (*Guest, error) {
 
 // Join is like the function Join, for a guest.
 func (g *Guest) Join(ctx context.Context, urls []string) (admission []byte, err error) {
-	sealed, err := Join(ctx, g.guestConfig(), urls, g.request)
+	sealed, _, err := Join(ctx, g.guestConfig(), urls, g.request)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (m *Mesh) admitGuest(ctx context.Context, j Joining) ([]byte, error) {
 	if err := m.cfg.Expects(ctx, j); err != nil {
 		return nil, err
 	}
-	digest, err := Join(ctx, m.guestConfig(), j.PeerURLs, Joining{})
+	digest, _, err := Join(ctx, m.guestConfig(), j.PeerURLs, Joining{})
 	if err != nil {
 		// Not wrapped: a refusal of this call is not a refusal of the guest.
 		return nil, fmt.Errorf("cannot reach it at its peer URLs: %s", err.Error())

@@ -57,7 +57,7 @@ func TestOnlyTheGuestAtTheAddedURLJoins(t *testing.T) {
 		}
 		m.Close()
 	}
-	if seen, err := Join(t.Context(), guest.guestConfig(), member, guest.request); err != nil || bytes.Contains(seen, []byte("the secret")) {
+	if seen, _, err := Join(t.Context(), guest.guestConfig(), member, guest.request); err != nil || bytes.Contains(seen, []byte("the secret")) {
 		t.Errorf("a repeated request got %q, %v", seen, err)
 	}
 	if got, err := guest.Join(t.Context(), member); err != nil || string(got) != "the secret" {

@@ -78,7 +78,7 @@ type Membership struct {
 	Other string `json:"other,omitempty"`
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.
 	Initial uint64 `json:"initial,omitempty"`
-	// FoundingVersion is the highest version at which the node would create a cluster. Releases up to 1.1 send none.
+	// FoundingVersion is the highest version at which the node would create a cluster. Releases up to 1.1 send none, and 1.2 sends none in a cluster from format 1.
 	FoundingVersion uint32 `json:"founding_version,omitempty"`
 	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`

@@ -17,7 +17,7 @@ type Joining struct {
 	Version  uint32 `json:"version"`
 	// Members are the peer URLs of each member that it was told of, itself among them.
 	Members [][]string `json:"members"`
-	// Name is set if the node asks to be added automatically. Earlier releases ignore it.
+	// Name is set if the node asks to be added automatically.
 	Name string `json:"name,omitempty"`
 	// Repair is set instead of Name by a node with damaged data, so that earlier releases reject the request.
 	Repair *Repair `json:"repair,omitempty"`
@@ -48,24 +48,24 @@ type Repair struct {
 // IsInquiry reports whether the node only asks for the outcome of an earlier request. r may be nil.
 func (r *Repair) IsInquiry() bool { return r != nil && r.Name == "" }
 
-// Join asks the node at one of some peer URLs to let this one, which has no id and no mesh yet, become a member, and
-// returns what it is told. An error that wraps RefusedError is the other node's; one that could not be asked is
-// another.
-func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission []byte, err error) {
+// Join asks the member at urls to admit this node, which has no ID and no mesh yet. It returns the member's response
+// and Hello. The error wraps a RefusedError if the member has rejected the request.
+func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission []byte, member Hello, err error) {
 	cfg.Node, cfg.Instance = 0, j.Instance
 	cfg.ClusterID = func() uint64 { return 0 }
 	cfg.URLs = func(uint64) []string { return urls }
 	m := New(cfg)
 	defer m.Close()
-	ch, err := m.open(ctx, greeting{Purpose: asksToJoin, Join: &j})
+	var seen decision
+	ch, err := m.open(ctx, greeting{Purpose: asksToJoin, Join: &j, seen: &seen})
 	if err != nil && j.Status {
-		return nil, fmt.Errorf("request its status: %w", err)
+		return nil, Hello{}, fmt.Errorf("request its status: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("request to join: %w", err)
+		return nil, Hello{}, fmt.Errorf("request to join: %w", err)
 	}
 	ch.close()
-	return j.admission, nil
+	return j.admission, seen.Hello, nil
 }
 
 // serveJoin responds to a join or status request.

@@ -30,7 +30,8 @@ func TestJoin(t *testing.T) {
 		c, j := Config{Secret: []byte("secret"), Log: slog.New(slog.DiscardHandler)}, Joining{PeerURLs: []string{"http://x:1"}, Instance: "disk of 4", Version: 5}
 		shortly(&c)
 		change(&c, &j)
-		return Join(t.Context(), c, door, j)
+		told, _, err := Join(t.Context(), c, door, j)
+		return told, err
 	}
 	got, err := ask(func(*Config, *Joining) {})
 	if err != nil || string(got) != "node 4" || heard.Instance != "disk of 4" || !slices.Equal(heard.PeerURLs, []string{"http://x:1"}) {

@@ -323,8 +323,7 @@ type testNode struct {
 	// budget is the host's, and log receives its warnings; both may be nil.
 	budget *diskspace.Budget
 	log    *slog.Logger
-	// markJournal and admitEntries are the host's; both may be nil.
-	markJournal  func() error
+	// admitEntries is the host's, and may be nil.
 	admitEntries func(size uint64) bool
 }
 
@@ -415,7 +414,7 @@ func (c *cluster) open(nd *testNode) (err error) {
 		},
 		DeploymentID: 7, LogShards: 1, Tick: 10 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20,
 		DB: nd.db, Syncer: NewSyncer(nd.db), StateFS: nd.state, TempDir: "tmp", StateDir: "state", Budget: nd.budget, RaftFS: logFS, Wire: c.net.wire(nodeHostID(nd.id), c.addr(nd.id)), Observer: c.observer,
-		SnapshotEntries: c.snapshots, KeptEntries: c.kept, DiskBytes: c.disk, MarkJournal: nd.markJournal, AdmitEntries: nd.admitEntries,
+		SnapshotEntries: c.snapshots, KeptEntries: c.kept, DiskBytes: c.disk, AdmitEntries: nd.admitEntries,
 		Log: cmp.Or(nd.log, slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))),
 	})
 	if err != nil {

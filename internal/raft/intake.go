@@ -139,7 +139,7 @@ func (in *intake) begin(part raftpb.Chunk) bool {
 	if t.tables.claim.Resize(in.expected) == nil {
 		t.tables.expected = in.expected
 	}
-	t.start(prefix, cfg.MarkJournal)
+	t.start(prefix)
 	in.current = t
 	in.offered.Store(part.OnDiskIndex)
 	return true

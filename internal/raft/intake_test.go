@@ -353,33 +353,3 @@ func TestDiskFillsDuringTheLastTable(t *testing.T) {
 		t.Errorf("the snapshot was kept: %v, %v", stagedFiles(w.files.fs), err)
 	}
 }
-
-// A snapshot with a journal is stored only after the directory is marked. Any other leaves the directory's format alone.
-func TestSnapshotMarksJournal(t *testing.T) {
-	for key, want := range map[string]int64{"a\x00": 2, "mjournal-swept": 2, "mother": 0} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newLaggingCluster(t)
-			defer c.close()
-			if err := c.n.db.Set(append(Prefix(testShard, c.n.id), key...), nil, pebble.NoSync); err != nil {
-				t.Fatal(err)
-			}
-			var calls atomic.Int64
-			c.odd.markJournal = func() error {
-				if calls.Add(1) == 1 {
-					return errorfs.ErrInjected
-				}
-				return nil
-			}
-			c.odd.reloads = func() {
-				if n := calls.Load(); n != want {
-					t.Errorf("%q: loaded after %d attempts to mark the directory, want %d", key, n, want)
-				}
-			}
-			c.start(c.odd)
-			if want > 0 {
-				time.Sleep(deferPause)
-			}
-			c.add20()
-		})
-	}
-}

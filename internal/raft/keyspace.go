@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -23,11 +22,6 @@ const (
 	// ownerTags lists all known tags, including progressTag.
 	ownerTags = "abcdefhklmstx"
 )
-
-// inJournal reports whether a key without its replica's prefix belongs to mvcc's journal or to the journal's metadata.
-func inJournal(key []byte) bool {
-	return bytes.HasPrefix(key, []byte("a")) || bytes.HasPrefix(key, []byte("mjournal"))
-}
 
 // checkTags returns an error if a replica has a key whose tag this version does not know.
 func checkTags(r pebble.Reader, prefix []byte) (err error) {

@@ -40,35 +40,14 @@ type transfer struct {
 }
 
 // start launches the goroutine that writes the incoming snapshot's records to staged tables.
-func (t *transfer) start(prefix []byte, markJournal func() error) {
+func (t *transfer) start(prefix []byte) {
 	in, out := io.Pipe()
 	t.stream, t.done = out, make(chan struct{})
 	go func() {
 		defer close(t.done)
-		records := &journalGuard{to: &t.tables, prefixLen: len(prefix), mark: markJournal}
-		t.err = t.tables.finish(copyRecords(records, prefix, in, nil))
+		t.err = t.tables.finish(copyRecords(&t.tables, prefix, in, nil))
 		_ = in.CloseWithError(t.err) // never fails
 	}()
-}
-
-// journalGuard calls HostConfig.MarkJournal before it writes a snapshot's first journal record. The cluster version
-// cannot tell whether to expect one, because this node's replica of the system shard may lag the snapshot's sender.
-type journalGuard struct {
-	to        recordWriter
-	prefixLen int
-	// mark marks the data directory as able to hold a journal. It is set to nil after it has succeeded.
-	mark func() error
-}
-
-// Set adds a record.
-func (g *journalGuard) Set(key, value []byte) error {
-	if g.mark != nil && inJournal(key[g.prefixLen:]) {
-		if err := g.mark(); err != nil {
-			return err
-		}
-		g.mark = nil
-	}
-	return g.to.Set(key, value)
 }
 
 // add verifies a chunk and passes its records to the table writer. A chunk holds one checksummed block of dragonboat's

@@ -61,9 +61,6 @@ type evidence struct {
 
 // Called is peer.Config.Called. A member of a cluster that calls an empty node shows that the node has lost its data.
 func (g *Guard) Called(c peer.Caller) {
-	if c.Unsure && slices.ContainsFunc(g.peers, func(m datadir.Member) bool { return m.ID == c.Node }) {
-		return // the probes find out
-	}
 	urls, trusted := c.URLs(g.secrets)
 	e := &g.evidence
 	e.mu.Lock()

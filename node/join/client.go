@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/node/config"
@@ -72,28 +73,59 @@ func (j *Client) BecomeGuest() (_ *peer.Guest, err error) {
 
 // Status asks the node at urls for its peer.Config.Status.
 func (j *Client) Status(ctx context.Context, urls []string) ([]byte, error) {
+	r, err := j.statusClient().send(ctx, urls)
+	return r.told, err
+}
+
+func (j *Client) statusClient() *Client {
 	ask := *j
-	ask.Request.Status, ask.Request.Members = true, nil // an earlier release rejects a request without members
-	told, _, err := ask.send(ctx, urls)
-	return told, err
+	ask.Request.Status = true
+	// A release without status requests must not take this one for a join.
+	ask.Request.Members, ask.Request.Name, ask.Request.Repair = nil, "", nil
+	return &ask
+}
+
+// response is a member's response to a request.
+type response struct {
+	told   []byte
+	member peer.Hello
+	// used is the last credential that was tried. It is set after an error too.
+	used identity.Credential
 }
 
 // send sends the request with each credential that the node has, until one fits.
-func (j *Client) send(ctx context.Context, urls []string) (told []byte, used identity.Credential, err error) {
-	for _, used = range identity.JoinCredentials(j.token) {
+func (j *Client) send(ctx context.Context, urls []string) (r response, err error) {
+	for _, r.used = range identity.JoinCredentials(j.token) {
 		mesh := j.mesh
-		mesh.Secret = []byte(used.Secret)
-		told, err = peer.Join(ctx, mesh, urls, j.Request)
+		mesh.Secret = []byte(r.used.Secret)
+		r.told, r.member, err = peer.Join(ctx, mesh, urls, j.Request)
 		if !wrongSecret(err) {
 			break
 		}
 	}
-	return told, used, err
+	return r, err
 }
 
-// Join asks the member at urls to admit the node, and returns the node's new identity.
+// checkRelease returns member.ErrOldCluster if the member at urls runs a release before 1.2, whose handshake has no
+// founding version. Release 1.2 omits that in a cluster from format 1, so such a cluster passes.
+func (j *Client) checkRelease(ctx context.Context, urls []string) error {
+	r, err := j.statusClient().send(ctx, urls)
+	if err == nil && r.member.Cluster != 0 && r.member.FoundingVersion == 0 && !r.used.Migrated {
+		return member.OldMemberError(redact.URLs(urls[0]))
+	}
+	return nil
+}
+
+// Join asks the member at urls to admit the node, and returns the node's new identity. It returns
+// member.ErrOldCluster instead of asking an older cluster to change its members.
 func (j *Client) Join(ctx context.Context, urls []string) (datadir.Identity, error) {
-	told, used, err := j.send(ctx, urls)
+	if !j.Request.Repair.IsInquiry() {
+		if err := j.checkRelease(ctx, urls); err != nil {
+			return datadir.Identity{}, err
+		}
+	}
+	r, err := j.send(ctx, urls)
+	told, used := r.told, r.used
 	a := admission{token: used.Token}
 	if used.Migrated {
 		a.PeerSecret = used.Secret

@@ -19,14 +19,11 @@ import (
 
 var (
 	errStarting = errors.New("it has not asked the other members yet")
-	errVersion  = errors.New("the cluster version is too low; start and upgrade all members, and finalize the upgrade")
 	errMembers  = errors.New("the members have just changed")
 )
 
 // Cluster is a change's view of the members.
 type Cluster struct {
-	// Ready reports whether the cluster version allows a change.
-	Ready func() bool
 	// Members returns the sorted IDs of all members, after a read barrier.
 	Members func(context.Context) ([]uint64, error)
 	Name    func(node uint64) string
@@ -70,9 +67,6 @@ func (r *Ring) Run(ctx context.Context, c Cluster) {
 
 // step stores the offer, switches or finishes, or returns why it must wait.
 func (r *Ring) step(ctx context.Context, c Cluster) error {
-	if !c.Ready() {
-		return errVersion
-	}
 	k := *r.keyring.Load()
 	if r.unstored.Load() {
 		err := r.c.Store(k)

@@ -39,7 +39,7 @@ func (r *Ring) Seal(proved string) ([]byte, error) {
 		return nil, err
 	}
 	k := *r.keyring.Load()
-	// An unstored offer would raise the node's directory format before the cluster version allows that.
+	// The joining node gets an offer only after this node has stored it.
 	k.Offered = nil
 	if k.Current != r.wanted && !r.unstored.Load() {
 		k.Offered = []datadir.Secret{r.wanted}

@@ -33,7 +33,7 @@ func newPair(t *testing.T) *pair {
 	t.Helper()
 	p := &pair{t: t}
 	p.Cluster = Cluster{
-		Ready: func() bool { return true }, Name: func(node uint64) string { return fmt.Sprint("n", node) }, Timeout: time.Minute,
+		Name: func(node uint64) string { return fmt.Sprint("n", node) }, Timeout: time.Minute,
 		Members: func(context.Context) ([]uint64, error) { return []uint64{0, 1}, nil },
 		Attest: func(_ context.Context, node uint64, nonce []byte) ([]byte, error) {
 			return p.rings[node].Attest(nonce), nil
@@ -159,11 +159,7 @@ func TestJoinerGetsOnlyItsOwnOffer(t *testing.T) {
 			t.Errorf("the joiner gets %v: %v", k, err)
 		}
 	}
-	ready := p.Ready
-	p.Ready = func() bool { return false }
-	p.waits(0, errVersion.Error())
-	joins() // release 1.0 must still open its directory
-	p.Ready = ready
+	joins() // the offer is not stored yet
 	p.steps(0)
 	joins(secretOf("newer"))
 	for _, token := range []string{"old", "new"} {

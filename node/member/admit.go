@@ -34,7 +34,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 	if j.Name == "" && !j.Repair.IsInquiry() || len(j.Name) > system.MaxEntryName || j.Instance == "" || len(j.PeerURLs) == 0 {
 		return nil, errBadEntry
 	}
-	err := s.judged(ctx, anyVersion, func(state *system.State) error {
+	err := s.judged(ctx, func(state *system.State) error {
 		m, known := MemberAt(state, j.PeerURLs)
 		switch {
 		case j.Repair != nil && j.Repair.Cluster != 0 && j.Repair.Cluster != state.Cluster.ID:
@@ -89,8 +89,6 @@ func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joi
 		return 0, errNotAuto
 	case j.Public && !j.Certified:
 		return 0, errNoSecret
-	case !state.AdmitsInPlaceOf(atURLs.ID):
-		return 0, system.ErrVersionForEntry
 	case j.Version < state.Cluster.Version:
 		return 0, system.ErrOldProgram
 	case state.Excludes(j.Name):

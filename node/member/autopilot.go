@@ -90,7 +90,7 @@ func (m *Member) dead(n system.NodeRecord) bool {
 
 // dismissDead starts the removal of a dead member. Its name may join again.
 func (s Service) dismissDead(ctx context.Context, id uint64) error {
-	return s.judged(ctx, (*system.State).AdmitsNodes, func(state *system.State) error {
+	return s.judged(ctx, func(state *system.State) error {
 		_, promoted := s.Replica().Voters()
 		// An initial member has its vote, and counts, even if it has never started.
 		n, voters := state.Nodes[id], slices.DeleteFunc(state.SortedNodes(), func(v system.NodeRecord) bool {

@@ -25,19 +25,19 @@ func (m *Member) shardServer() remote.Server {
 func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = waits, lockMetrics
-	s.Disk, s.TakeOver, s.Fitness = m.Placement.Disk, m.Placement.TakeOver, m.Placement.Fitness
+	s.TakeOver = m.Placement.TakeOver
 	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}
-	s.Quotas, s.Version, s.RollbackChecked = m.Tenants.Serve, m.serveVersion, m.c.RollbackChecked
+	s.Quotas, s.RollbackChecked = m.Tenants.Serve, m.c.RollbackChecked
 	s.Usage = m.Usage.Serve
 	m.handle(s)
 }
 
 func (m *Member) handle(s remote.Server) {
 	s.Missed, s.Attest = m.Placement.Missed, m.c.Keyring.Attest
-	s.Poll = m.servePolls
+	s.Poll, s.Version = m.servePolls, m.serveVersion
 	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
 }
 
@@ -45,7 +45,6 @@ func (m *Member) handle(s remote.Server) {
 func (m *Member) Leaders() *remote.Leaders {
 	return &remote.Leaders{
 		Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf,
-		Batches: func() bool { return m.Cluster.State().BatchesForwards() },
 	}
 }
 

@@ -40,7 +40,7 @@ func (s Service) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner
 
 // AddMember takes a member in, whose node is then started.
 func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
-	err = s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
+	err = s.judged(ctx, func(state *system.State) error {
 		for _, m := range state.SortedNodes() {
 			if m.Leaving && !m.Replaced && config.ShareURL(m.PeerURLs, peerURLs) {
 				return fmt.Errorf("%w: %s still has this peer URL; wait for it with latchkey member remove, then retry", system.ErrLeaving, nameOf(m))
@@ -60,7 +60,7 @@ func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool)
 
 // UpdateMember changes a member's peer URLs.
 func (s Service) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
-	return s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
+	return s.judged(ctx, func(state *system.State) error {
 		if _, known := state.Nodes[id]; !known {
 			return system.ErrNotMember
 		}
@@ -81,7 +81,7 @@ func urlTaken(state *system.State, id uint64, peerURLs []string) bool {
 
 // PromoteMember has a learner that has caught up vote, and returns when it does in all shards.
 func (s Service) PromoteMember(ctx context.Context, id uint64) error {
-	err := s.judged(ctx, (*system.State).ChangesMembers, func(state *system.State) error {
+	err := s.judged(ctx, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
 		case !known:
@@ -104,7 +104,7 @@ func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 
 // RemoveMember removes a member, excludes its name from automatic joining, and returns when it has no replicas any more.
 func (s Service) RemoveMember(ctx context.Context, id uint64) error {
-	err := s.judged(ctx, func(state *system.State) bool { return state.Removes(id) }, func(state *system.State) error {
+	err := s.judged(ctx, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
 		case !known:
@@ -113,13 +113,10 @@ func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 			if err := s.rules(ctx, state).mayGo(m); err != nil {
 				return err
 			}
-		case !state.AdmitsNodes() || m.Replaced || !m.Started() || state.Excludes(m.Name):
+		case m.Replaced || !m.Started() || state.Excludes(m.Name):
 			return nil
 		}
-		if state.AdmitsNodes() {
-			return s.DismissMember(ctx, id, true, state.Cluster.Members)
-		}
-		return s.Cluster.RemoveMember(ctx, id, state.Cluster.Members)
+		return s.DismissMember(ctx, id, true, state.Cluster.Members)
 	})
 	if err != nil {
 		return err
@@ -132,27 +129,22 @@ func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 
 // SetExcluded bars a name from automatic joining, or lets it join again. It does nothing while no node can join that way.
 func (s Service) SetExcluded(ctx context.Context, name string, excluded bool) error {
-	return s.judged(ctx, anyVersion, func(state *system.State) error {
-		if state.Excludes(name) == excluded || !state.AdmitsNodes() {
+	return s.judged(ctx, func(state *system.State) error {
+		if state.Excludes(name) == excluded {
 			return nil
 		}
 		return s.ExcludeName(ctx, name, excluded, state.Cluster.Members)
 	})
 }
 
-func anyVersion(*system.State) bool { return true }
-
 // judged has a change, which known says that all nodes know, judged by the newest members, and again while they have changed before it
 // applied.
-func (s Service) judged(ctx context.Context, known func(*system.State) bool, change func(*system.State) error) (err error) {
+func (s Service) judged(ctx context.Context, change func(*system.State) error) (err error) {
 	for range judgeAttempts {
 		if _, err := s.Members(ctx, true); err != nil {
 			return err
 		}
 		state := s.State()
-		if !known(state) {
-			return system.ErrVersion // whatever else is in the way
-		}
 		if err = change(state); !errors.Is(err, system.ErrMembersChanged) {
 			return err
 		}

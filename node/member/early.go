@@ -43,7 +43,7 @@ func (m *Member) awaitEarly(ctx context.Context, serve func() error) error {
 		case <-t.C:
 		}
 		state := m.Cluster.State()
-		if !m.joined(state) {
+		if !m.joined(state) || state.Outdated() {
 			continue
 		}
 		if err := m.startData(); err != nil {

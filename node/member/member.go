@@ -78,9 +78,7 @@ func New(c Config) (*Member, error) {
 	id := c.Identity()
 	m := &Member{c: c, log: c.Log, Roster: newRoster(id, datadir.Member{ID: id.NodeID, Name: c.Name, PeerURLs: c.PeerURLs})}
 	m.Roster.zone = c.Zone
-	if !id.Migrated { // such a cluster is not new, and keeps its old defaults
-		m.Roster.foundingVersion = system.FoundingVersion(c.HoldVersion, restoredVersion(id))
-	}
+	m.Roster.foundingVersion = system.FoundingVersion(c.HoldVersion, restoredVersion(id))
 	var err error
 	if m.Roster.system, err = system.Open(c.Storage.DB, raft.Prefix(shardmap.SystemShard, m.Roster.replica)); err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -22,7 +21,7 @@ import (
 // StartSystem starts the system shard's replica.
 func (m *Member) StartSystem() (err error) {
 	first := m.Roster.born()
-	m.storedCluster = m.Roster.State().Cluster.ID != 0
+	m.storedCluster = m.Roster.State().Cluster.Version >= system.OldestVersion
 	var plan backup.Plan
 	factor := m.c.Factor
 	if r := m.c.Identity().Restore; r != nil {
@@ -75,13 +74,6 @@ func (m *Member) Join(ctx context.Context, early func() error) error {
 	if err != nil {
 		return err
 	}
-	if !m.storedCluster {
-		// After a restart the node greets its peers before it replays its log, and without the cluster ID any
-		// cluster with the same token would admit it.
-		if err := m.syncer.Sync(); err != nil {
-			return fmt.Errorf("store the cluster ID: %w", err)
-		}
-	}
 	if factor := m.Cluster.State().Placement.Factor; m.c.Factor != 0 && m.c.Factor != factor {
 		m.log.Warn("ignoring --replication-factor: the cluster has another factor, which latchkey placement changes", slog.Int("factor", factor))
 	}
@@ -94,10 +86,20 @@ func (m *Member) Join(ctx context.Context, early func() error) error {
 	return err
 }
 
-// startData starts the data replicas, unless they run, and serves peer calls for them.
+// startData starts the data replicas, unless they run, and serves peer calls for them. The cluster must not be outdated.
 func (m *Member) startData() error {
 	if m.Resharding != nil {
 		return nil
+	}
+	if !m.storedCluster {
+		// After a restart the node greets its peers before it replays its log, and without the cluster ID any
+		// cluster with the same token would admit it. The stored version keeps older binaries from starting.
+		if err := m.syncer.Sync(); err != nil {
+			return fmt.Errorf("store the cluster's ID and version: %w", err)
+		}
+	}
+	if err := m.c.MarkJournal(); err != nil {
+		return err
 	}
 	m.Placement.WatchSpace(m.life.Context())
 	if err := m.Replicas.Start(); err != nil {
@@ -113,7 +115,7 @@ func (m *Member) StartRouter() {
 	m.Router = router.New(router.Config{
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, PeerLeaders: m.Leaders(), Self: m.Roster.self,
 		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
-		PeerHolders: remote.Holders{Mesh: m.Network, Meters: func() bool { return m.Cluster.State().MetersResponses() }},
+		PeerHolders: remote.Holders{Mesh: m.Network},
 		Reports:     &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
@@ -134,7 +136,6 @@ func (m *Member) Run(ctx context.Context) error {
 	m.Placement.Run(m.life.Context())
 	m.startAutopilot()
 	m.life.Go(m.changeToken)
-	m.life.Go(func(ctx context.Context) { m.announceZone(ctx, m.record()) })
 	m.life.Go(m.handOverWhenLeaving)
 	if err := m.awaitShapes(ctx); err != nil {
 		return err
@@ -150,6 +151,12 @@ func (m *Member) join(ctx context.Context) error {
 	self := m.record()
 	for {
 		_, err := m.Cluster.Bootstrap(ctx, self, m.records(self), m.c.Splits)
+		if errors.Is(err, system.ErrOutdated) {
+			err = m.raiseVersion(ctx)
+			if err == nil {
+				continue
+			}
+		}
 		switch {
 		case err == nil:
 			return nil
@@ -181,23 +188,6 @@ func (m *Member) record() system.NodeRecord {
 	return system.NodeRecord{
 		ID: id.NodeID, Name: m.c.Name, PeerURLs: m.Roster.URLs(id.NodeID),
 		ClientURLs: m.c.ClientURLs, Instance: id.Instance, Migrated: id.Migrated, Zone: m.c.Zone,
-	}
-}
-
-// announceZone keeps this node's zone in its record until ctx ends. The announcement at startup omits the
-// zone while some node cannot decode it.
-func (m *Member) announceZone(ctx context.Context, self system.NodeRecord) {
-	for ctx.Err() == nil {
-		state, changed := m.Cluster.Changes()
-		var again <-chan time.Time
-		if state.Places() && state.Nodes[self.ID].Zone != self.Zone && m.Cluster.Announce(ctx, self) != nil {
-			again = time.After(m.c.Election)
-		}
-		select {
-		case <-changed:
-		case <-again:
-		case <-ctx.Done():
-		}
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 // changeToken returns when the member has no unfinished change of the cluster token, or ctx ends.
 func (m *Member) changeToken(ctx context.Context) {
 	m.c.Keyring.Run(ctx, keyring.Cluster{
-		Ready: func() bool { return m.Cluster.State().ChangesToken() },
 		Members: func(ctx context.Context) ([]uint64, error) {
 			_, err := m.Cluster.Members(ctx, true)
 			return m.Roster.Nodes(), err

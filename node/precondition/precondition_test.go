@@ -94,9 +94,7 @@ func TestSpelling(t *testing.T) {
 }
 
 func TestCheckAdmission(t *testing.T) {
-	held := stateOf("abc")
-	held.Cluster.Version = 12
-	for s, want := range map[*system.State]bool{stateOf("abc-d"): true, stateOf("abc-a"): false, held: false} {
+	for s, want := range map[*system.State]bool{stateOf("abc-d"): true, stateOf("abc-a"): false} {
 		if err := CheckAdmission(s, 'a'); (err == nil) != want {
 			t.Errorf("%+v: %v", s.Cluster, err)
 		}

@@ -62,8 +62,6 @@ type Guard struct {
 	admit    func()
 	// turn is a semaphore that is held during Check.
 	turn chan struct{}
-	// deferred is a finding that the cluster version keeps the node from recording; protected by turn.
-	deferred finding
 	// listed says that a listing has succeeded, and earlier are this member's backups in the first one; protected by turn.
 	//
 	// Invariant: this process has taken none of earlier, because Check fails until listed is set.
@@ -158,9 +156,6 @@ func (g *Guard) Check(ctx context.Context) error {
 	}
 	if err := g.readStart(ctx); err != nil {
 		return err
-	}
-	if g.deferred.rolledBack() {
-		return g.resolve(ctx, g.deferred)
 	}
 	if !g.Checked() && g.c.PeerChecked(ctx) {
 		if err := g.awaitRisen(ctx); err != nil {
@@ -281,40 +276,21 @@ func (g *Guard) report(f finding) {
 		slog.String("successor", fmt.Sprintf("%016x", f.successor)), slog.Int64("revision", f.current), slog.Int64("successor_revision", f.revision))
 }
 
-// resolve records a rollback and finishes the check. If the cluster version forbids that, it admits writes and defers the finding.
+// resolve records a rollback, which raises the revision above the finding's, and finishes the check.
 func (g *Guard) resolve(ctx context.Context, f finding) error {
 	g.suspected.Store(true)
-	recorded, err := g.record(ctx, f)
+	err := persist(ctx, func() error {
+		rev, _ := restore.FirstRevision(time.Now(), max(f.revision, f.current))
+		return g.c.Cluster.RecordRollback(ctx, system.RollbackRecord{Successor: f.successor, Revision: rev}, f.revision)
+	})
 	if err != nil {
 		return err
 	}
 	if err := g.awaitRisen(ctx); err != nil {
 		return err
 	}
-	if recorded {
-		g.finish()
-		return nil
-	}
-	if g.deferred != f {
-		g.c.Log.Error("fencing tokens from before the rollback may repeat", slog.String("reason", system.ErrVersionForRollback.Error()))
-	}
-	g.deferred = f
-	g.admit()
-	return system.ErrVersionForRollback
-}
-
-// record raises the revision above a finding's, and reports whether the cluster version has allowed that.
-func (g *Guard) record(ctx context.Context, f finding) (recorded bool, err error) {
-	err = persist(ctx, func() error {
-		rev, _ := restore.FirstRevision(time.Now(), max(f.revision, f.current))
-		err := g.c.Cluster.RecordRollback(ctx, system.RollbackRecord{Successor: f.successor, Revision: rev}, f.revision)
-		if errors.Is(err, system.ErrVersionForRollback) {
-			return nil
-		}
-		recorded = err == nil
-		return err
-	})
-	return recorded, err
+	g.finish()
+	return nil
 }
 
 // awaitRisen waits until the last rollback, which any node may have recorded, has taken effect.

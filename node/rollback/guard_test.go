@@ -32,7 +32,7 @@ type taken struct {
 type world struct {
 	store.Store
 	*Guard
-	hangs, peer, noQuorum, held, emptied, getFails atomic.Bool
+	hangs, peer, noQuorum, emptied, getFails atomic.Bool
 	// written is how far the cluster's revision is above current.
 	written atomic.Int64
 
@@ -66,9 +66,6 @@ func (w *world) Get(_ context.Context, name string) (io.ReadCloser, int64, error
 func (w *world) Changes() (*system.State, <-chan struct{}) { return w.state.Load(), nil }
 
 func (w *world) RecordRollback(_ context.Context, r system.RollbackRecord, _ int64) error {
-	if w.held.Load() {
-		return system.ErrVersionForRollback
-	}
 	if w.noQuorum.Load() {
 		return context.DeadlineExceeded
 	}
@@ -224,20 +221,6 @@ func TestLateInitialMemberChecksToo(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestRollbackIsRecordedAfterTheUpgrade(t *testing.T) {
-	run(t, replaced, func(t *testing.T, w *world) {
-		t.Helper()
-		w.held.Store(true)
-		w.expect(t, time.Second, true, false)
-		if w.Check(t.Context()) == nil {
-			t.Error("a backup would hide the successor from the next start")
-		}
-		w.emptied.Store(true)
-		w.held.Store(false)
-		w.expect(t, time.Minute, true, true)
-	})
 }
 
 func TestRestoredClusterNeedsNoBackupOfItsOwn(t *testing.T) {

@@ -22,7 +22,7 @@ func (s *Startup) discover(ctx context.Context) error {
 	ask := s.newJoiner(id.JoinInstance(), s.peerTLS)
 	ask.Request.Name = c.Name
 	admitted, err := s.guard.Discover(ctx, identity.ListedPeers(c), s.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
-		id, err := ask.Join(ctx, m.PeerURLs)
+		id, err := s.askToJoin(ctx, ask, m)
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial
 		}

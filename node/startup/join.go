@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/identity"
 	"github.com/latchkey-db/latchkey/node/join"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/node/metrics"
 	"github.com/latchkey-db/latchkey/node/ports"
 )
@@ -58,7 +59,7 @@ func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.I
 			if slices.Equal(m.PeerURLs, ask.Request.PeerURLs) {
 				continue
 			}
-			id, err := ask.Join(ctx, m.PeerURLs)
+			id, err := s.askToJoin(ctx, ask, m)
 			if err == nil {
 				return id, nil
 			}
@@ -77,6 +78,15 @@ func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.I
 			return datadir.Identity{}, context.Cause(ctx)
 		}
 	}
+}
+
+// askToJoin sends one join request. It stops the node if the member's release is too old.
+func (s *Startup) askToJoin(ctx context.Context, ask *join.Client, to datadir.Member) (datadir.Identity, error) {
+	id, err := ask.Join(ctx, to.PeerURLs)
+	if errors.Is(err, member.ErrOldCluster) {
+		s.c.Fail(err)
+	}
+	return id, err
 }
 
 // newJoiner returns the join client of a data directory's instance.

@@ -120,7 +120,7 @@ func (s *Startup) newRepairRequest(secure ports.PeerTLS) *repair.Request {
 		Join: func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error) {
 			ask := *common
 			ask.Request.Instance, ask.Request.Repair = instance, r
-			id, err := ask.Join(ctx, to.PeerURLs)
+			id, err := s.askToJoin(ctx, &ask, to)
 			id.LogShards = cmp.Or(uint64(c.LogShards), id.LogShards)
 			return id, err
 		},

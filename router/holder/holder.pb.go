@@ -940,7 +940,7 @@ type Watcher struct {
 	NoPut     bool  `protobuf:"varint,7,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
 	NoDelete  bool  `protobuf:"varint,8,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
 	Places    bool  `protobuf:"varint,9,opt,name=places,proto3" json:"places,omitempty"`
-	// prev_value_limit allows the holder to cut previous values to this many bytes. Earlier releases ignore it.
+	// prev_value_limit allows the holder to cut previous values to this many bytes.
 	PrevValueLimit int64 `protobuf:"varint,10,opt,name=prev_value_limit,json=prevValueLimit,proto3" json:"prev_value_limit,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -21,8 +21,6 @@ type Leaders struct {
 	Shard func(id uint64) *shard.Data
 	// NodeOf returns the node that a replica of a shard is on, 0 if none is known.
 	NodeOf func(shardID, replicaID uint64) uint64
-	// Batches, if not nil, reports whether all nodes take batches of forwarded commands.
-	Batches func() bool
 
 	forwarder forwarder
 }
@@ -40,17 +38,9 @@ func (l *Leaders) Applied(ctx context.Context, node, shardID uint64) (index uint
 	return index, r.done()
 }
 
-// Fingerprint hashes a shard as another node's replica holds it.
-func (l *Leaders) Fingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error) {
-	return l.fingerprint(ctx, node, binary.AppendUvarint([]byte{methodFingerprint}, shardID), rev, floor)
-}
-
-// SumFingerprint calls shard.Data.SumFingerprint on another node's replica. An earlier release returns an error.
-func (l *Leaders) SumFingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (shard.Fingerprint, error) {
-	return l.fingerprint(ctx, node, binary.AppendUvarint([]byte{methodSumFingerprint}, shardID), rev, floor)
-}
-
-func (l *Leaders) fingerprint(ctx context.Context, node uint64, request []byte, rev, floor int64) (f shard.Fingerprint, err error) {
+// Fingerprint calls shard.Data.Fingerprint on another node's replica.
+func (l *Leaders) Fingerprint(ctx context.Context, node, shardID uint64, rev, floor int64) (f shard.Fingerprint, err error) {
+	request := binary.AppendUvarint([]byte{methodFingerprint}, shardID)
 	r, err := ask(ctx, l.Mesh, node, binary.AppendVarint(binary.AppendVarint(request, rev), floor))
 	if err != nil {
 		return f, err
@@ -75,9 +65,7 @@ func (l *Leaders) Leader(shardID uint64) leader.Leader {
 		return nil
 	}
 	found := &remoteLeader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
-	if l.Batches != nil && l.Batches() {
-		found.forwarder = &l.forwarder
-	}
+	found.forwarder = &l.forwarder
 	return found
 }
 
@@ -230,7 +218,7 @@ func (l *shardCalls) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id i
 	return ttl, r.done()
 }
 
-// RenewAheadAt renews a lease, without a proof. A node of an earlier version does not know the call.
+// RenewAheadAt renews a lease, without a proof.
 func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (a shard.Ahead, err error) {
 	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
@@ -330,8 +318,6 @@ func cutLife(r *reader) (l shard.LeaseLife) {
 	if n := r.count(1); n > 0 {
 		l.Holders = list(r, n, r.uvarint)
 	}
-	if len(r.rest) > 0 { // absent before cluster version 12
-		l.Term, l.Unregistered = r.uvarint(), r.uvarint()
-	}
+	l.Term, l.Unregistered = r.uvarint(), r.uvarint()
 	return l
 }

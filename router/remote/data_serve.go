@@ -144,10 +144,6 @@ func serveFingerprint(d *shard.Data, r *reader) action {
 	return fingerprinted(d.Fingerprint, r)
 }
 
-func serveSumFingerprint(d *shard.Data, r *reader) action {
-	return fingerprinted(d.SumFingerprint, r)
-}
-
 func fingerprinted(hash func(ctx context.Context, rev, floor int64) (shard.Fingerprint, error), r *reader) action {
 	rev, floor := r.varint(), r.varint()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -56,7 +55,7 @@ type forwarded struct {
 
 // Write puts a request through the leader's log. This node's replica reports the outcome.
 func (l *remoteLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
-	if l.forwarder != nil && l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
+	if l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
 		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
 			return result, err
 		}
@@ -73,9 +72,6 @@ func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Guard, kind sh
 
 // WriteBatch sends small commands together with those of other callers.
 func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
-	if l.forwarder == nil {
-		return leader.Unbatched{}.WriteBatch(ctx, commands, nil)
-	}
 	e, err := l.data.Replica().Expect(len(commands))
 	if err != nil {
 		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))

@@ -20,15 +20,13 @@ import (
 // Holders reaches the replicas on other nodes.
 type Holders struct {
 	Mesh Mesh
-	// Meters, if not nil, reports whether all nodes know methodMetered.
-	Meters func() bool
 }
 
 var _ leader.Holders = Holders{}
 
 // Holder returns a node's replica of a shard.
 func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) leader.Holder {
-	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note, meters: h.Meters}
+	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note}
 	return &remoteHolder{shardCalls: shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
 }
 
@@ -93,7 +91,6 @@ type envelope struct {
 	mesh    Mesh
 	shardID uint64
 	note    func(*holder.Status)
-	meters  func() bool
 }
 
 // Call returns the wrapped call's response, after it has passed on the status.
@@ -167,9 +164,8 @@ func cutStatus(r *reader) holder.Status {
 	part := reader{rest: r.bytes()}
 	s := holder.Status{
 		Serves: part.bool(), Leader: part.uvarint(), Term: part.uvarint(),
-		Applied: part.uvarint(), Revision: part.varint(), Resolved: part.varint(), AuthEpoch: part.uvarint(),
+		Applied: part.uvarint(), Revision: part.varint(), Resolved: part.varint(), AuthEpoch: part.uvarint(), Slow: part.bool(),
 	}
-	s.Slow = len(part.rest) > 0 && part.bool() // older nodes omit it
 	r.bad = r.bad || part.bad
 	return s
 }

@@ -23,7 +23,7 @@ type meteredEnvelope struct {
 func (h *remoteHolder) metered(ctx context.Context) *remoteHolder {
 	m := budget.MeterOf(ctx)
 	e, ok := h.mesh.(*envelope)
-	if m == nil || !ok || e.meters == nil || !e.meters() {
+	if m == nil || !ok {
 		return h
 	}
 	charged := *h
@@ -65,7 +65,7 @@ func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context
 	terms := reader{rest: r.bytes()}
 	m := s.budgets.PeerMeter(terms.varint())
 	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
-	if len(terms.rest) > 0 && terms.bool() { // older nodes omit it
+	if terms.bool() {
 		ctx = budget.WithUrgent(ctx)
 	}
 	r.bad = r.bad || terms.bad

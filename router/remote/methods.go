@@ -38,7 +38,6 @@ const (
 	methodRegister      byte = 24
 	methodDrop          byte = 25
 	methodApplied       byte = 26
-	methodFingerprint   byte = 27
 	methodFinish        byte = 29
 	methodAbort         byte = 30
 	methodSettled       byte = 31
@@ -46,10 +45,8 @@ const (
 	methodReleaseLeases byte = 33
 	methodCommitBound   byte = 70
 	methodForwardMany   byte = 71
-	// methodSumFingerprint replaces methodFingerprint from cluster version 14 on.
-	methodSumFingerprint byte = 72
-	// methodRenewBatch is unknown to release 1.0. Its error makes the caller renew singly.
-	methodRenewBatch byte = 73
+	methodFingerprint   byte = 72
+	methodRenewBatch    byte = 73
 )
 
 // Methods of a holder, called by a gateway without a replica.
@@ -77,17 +74,13 @@ const (
 	methodWaits byte = 41
 	// methodOpen asks whether the node still coordinates a transaction.
 	methodOpen byte = 42
-	// methodReport carries a node's report on the shards that it leads. It and the next two need cluster version 10.
+	// methodReport carries a node's report on the shards that it leads.
 	methodReport byte = 43
 	// methodPlacement carries a request to the node's placement driver.
 	methodPlacement byte = 46
 	// methodLockMetrics carries lock holds to a node that sees their ends.
 	methodLockMetrics byte = 47
-	// methodDisk and methodTakeOver route around a slow disk. Older nodes reject them as unknown.
-	methodDisk     byte = 60
-	methodTakeOver byte = 61
-	// methodFitness is called only under a leader preference, which needs cluster version 15.
-	methodFitness byte = 79
+	methodTakeOver    byte = 61
 	// methodQuotas carries a message of package tenant. It is sent only in a cluster that has quotas.
 	methodQuotas byte = 80
 	// methodVersion asks the node for the version of its binary, and optionally to announce it.
@@ -114,27 +107,26 @@ var methods = [256]method{
 	methodAskConfined:   oracleMethod(methodAskConfined),
 	methodAskShared:     oracleMethod(methodAskShared),
 
-	methodForward:        {data: serveForward},
-	methodConfirm:        leaderMethod(serveConfirm),
-	methodPromise:        leaderMethod(servePromise),
-	methodRaise:          leaderMethod(serveRaise),
-	methodSweepTo:        leaderMethod(serveSweepTo),
-	methodRenew:          leaderMethod(serveRenew),
-	methodTimeToLive:     leaderMethod(serveTimeToLive),
-	methodAwaitEnded:     leaderMethod(serveAwaitEnded),
-	methodRegister:       leaderMethod(serveRegister),
-	methodDrop:           leaderMethod(serveDrop),
-	methodApplied:        {node: (*Server).applied},
-	methodFingerprint:    {data: serveFingerprint, anyReplica: true},
-	methodFinish:         leaderMethod(serveFinish),
-	methodAbort:          leaderMethod(serveAbort),
-	methodSettled:        leaderMethod(serveSettled),
-	methodRenewAhead:     leaderMethod(serveRenewAhead),
-	methodReleaseLeases:  leaderMethod(serveReleaseLeases),
-	methodCommitBound:    {data: serveCommitBound},
-	methodForwardMany:    {data: serveForwardMany},
-	methodSumFingerprint: {data: serveSumFingerprint, anyReplica: true},
-	methodRenewBatch:     {data: serveRenewBatch},
+	methodForward:       {data: serveForward},
+	methodConfirm:       leaderMethod(serveConfirm),
+	methodPromise:       leaderMethod(servePromise),
+	methodRaise:         leaderMethod(serveRaise),
+	methodSweepTo:       leaderMethod(serveSweepTo),
+	methodRenew:         leaderMethod(serveRenew),
+	methodTimeToLive:    leaderMethod(serveTimeToLive),
+	methodAwaitEnded:    leaderMethod(serveAwaitEnded),
+	methodRegister:      leaderMethod(serveRegister),
+	methodDrop:          leaderMethod(serveDrop),
+	methodApplied:       {node: (*Server).applied},
+	methodFinish:        leaderMethod(serveFinish),
+	methodAbort:         leaderMethod(serveAbort),
+	methodSettled:       leaderMethod(serveSettled),
+	methodRenewAhead:    leaderMethod(serveRenewAhead),
+	methodReleaseLeases: leaderMethod(serveReleaseLeases),
+	methodCommitBound:   {data: serveCommitBound},
+	methodForwardMany:   {data: serveForwardMany},
+	methodFingerprint:   {data: serveFingerprint, anyReplica: true},
+	methodRenewBatch:    {data: serveRenewBatch},
 
 	methodHolder:  holderMethod(methodHolder),
 	methodWrite:   {wrapped: serveWrite},
@@ -149,9 +141,7 @@ var methods = [256]method{
 	methodReport:      {node: (*Server).report},
 	methodPlacement:   {node: (*Server).placement},
 	methodLockMetrics: {node: (*Server).lockMetrics},
-	methodDisk:        {node: (*Server).disk},
 	methodTakeOver:    {node: (*Server).takeOver},
-	methodFitness:     {node: (*Server).fitness},
 	methodQuotas:      {node: (*Server).quotas},
 	methodVersion:     {node: (*Server).version},
 	methodProbe:       {node: (*Server).probe},

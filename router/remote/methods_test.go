@@ -16,60 +16,57 @@ import (
 
 // pinnedNumbers has the number that each method has on the wire. Add a row for a new method, and never change one.
 var pinnedNumbers = map[string]int{
-	// Release 1.1 (b1330f2c).
-	"methodSystemPropose":  1,
-	"methodSystemConfirm":  2,
-	"methodAsk":            3,
-	"methodProve":          4,
-	"methodWitness":        5,
-	"methodAskConfined":    6,
-	"methodAskShared":      7,
-	"methodForward":        16,
-	"methodConfirm":        17,
-	"methodPromise":        18,
-	"methodRaise":          19,
-	"methodSweepTo":        20,
-	"methodRenew":          21,
-	"methodTimeToLive":     22,
-	"methodAwaitEnded":     23,
-	"methodRegister":       24,
-	"methodDrop":           25,
-	"methodApplied":        26,
-	"methodFingerprint":    27,
-	"methodMissed":         28,
-	"methodFinish":         29,
-	"methodAbort":          30,
-	"methodSettled":        31,
-	"methodRenewAhead":     32,
-	"methodReleaseLeases":  33,
-	"methodPromises":       40,
-	"methodWaits":          41,
-	"methodOpen":           42,
-	"methodReport":         43,
-	"methodPlacement":      46,
-	"methodLockMetrics":    47,
-	"methodHolder":         48,
-	"methodWrite":          49,
-	"methodQuery":          50,
-	"methodPiece":          51,
-	"methodDisk":           60,
-	"methodTakeOver":       61,
-	"methodCommitBound":    70,
-	"methodForwardMany":    71,
-	"methodSumFingerprint": 72,
-	"methodRenewBatch":     73,
-	"methodFitness":        79,
-	"methodQuotas":         80,
-	"methodMetered":        90,
-	"methodVersion":        107,
-	"methodProbe":          108,
-	"methodChecked":        115,
-	"methodAttest":         120,
-	"methodUsage":          121,
-
-	// Added after 1.1.
-	"methodPoll": 130,
+	"methodSystemPropose": 1,
+	"methodSystemConfirm": 2,
+	"methodAsk":           3,
+	"methodProve":         4,
+	"methodWitness":       5,
+	"methodAskConfined":   6,
+	"methodAskShared":     7,
+	"methodForward":       16,
+	"methodConfirm":       17,
+	"methodPromise":       18,
+	"methodRaise":         19,
+	"methodSweepTo":       20,
+	"methodRenew":         21,
+	"methodTimeToLive":    22,
+	"methodAwaitEnded":    23,
+	"methodRegister":      24,
+	"methodDrop":          25,
+	"methodApplied":       26,
+	"methodMissed":        28,
+	"methodFinish":        29,
+	"methodAbort":         30,
+	"methodSettled":       31,
+	"methodRenewAhead":    32,
+	"methodReleaseLeases": 33,
+	"methodPromises":      40,
+	"methodWaits":         41,
+	"methodOpen":          42,
+	"methodReport":        43,
+	"methodPlacement":     46,
+	"methodLockMetrics":   47,
+	"methodHolder":        48,
+	"methodWrite":         49,
+	"methodQuery":         50,
+	"methodPiece":         51,
+	"methodTakeOver":      61,
+	"methodCommitBound":   70,
+	"methodForwardMany":   71,
+	"methodFingerprint":   72,
+	"methodRenewBatch":    73,
+	"methodQuotas":        80,
+	"methodMetered":       90,
+	"methodVersion":       107,
+	"methodProbe":         108,
+	"methodChecked":       115,
+	"methodAttest":        120,
+	"methodUsage":         121,
+	"methodPoll":          130,
 }
+
+// retiredNumbers belonged to methods of earlier releases, and must not be used again.
+var retiredNumbers = []int{27, 60, 79}
 
 // declaredNumbers returns the package's constants whose names start with "method". They must all be in methods.go.
 func declaredNumbers(t *testing.T) map[string]int {
@@ -120,6 +117,9 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 	for name, number := range declaredNumbers(t) {
 		if other, taken := names[number]; taken {
 			t.Errorf("%s and %s have the same number, %d", name, other, number)
+		}
+		if slices.Contains(retiredNumbers, number) {
+			t.Errorf("%s has the retired number %d", name, number)
 		}
 		names[number] = name
 	}

@@ -3,7 +3,8 @@ package remote
 import (
 	"context"
 	"encoding/binary"
-	"time"
+	"errors"
+	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
@@ -31,28 +32,6 @@ func (s *Server) missed(_ context.Context, r *reader) ([]byte, error) {
 	return appendBool([]byte{codeOK}, s.Missed(node)), nil
 }
 
-// Disk calls Server.Disk on another node.
-func Disk(ctx context.Context, mesh Mesh, node uint64, compare bool) (latency time.Duration, slow bool, err error) {
-	r, err := ask(ctx, mesh, node, appendBool([]byte{methodDisk}, compare))
-	if err != nil {
-		return 0, false, err
-	}
-	latency, slow = time.Duration(r.varint()), r.bool()
-	return latency, slow, r.done()
-}
-
-func (s *Server) disk(_ context.Context, r *reader) ([]byte, error) {
-	compare := r.bool()
-	if err := r.done(); err != nil {
-		return nil, err
-	}
-	if s.Disk == nil {
-		return nil, raft.ErrStopped
-	}
-	latency, slow := s.Disk(compare)
-	return appendBool(binary.AppendVarint([]byte{codeOK}, int64(latency)), slow), nil
-}
-
 // TakeOver calls Server.TakeOver on another node.
 func TakeOver(ctx context.Context, mesh Mesh, node, shardID uint64, from raft.Leader) error {
 	request := binary.AppendUvarint([]byte{methodTakeOver}, shardID)
@@ -72,31 +51,14 @@ func (s *Server) takeOver(_ context.Context, r *reader) ([]byte, error) {
 	return []byte{codeOK}, nil
 }
 
-// Fitness calls Server.Fitness on another node.
-func Fitness(ctx context.Context, mesh Mesh, node uint64) (epoch int64, err error) {
-	r, err := ask(ctx, mesh, node, []byte{methodFitness})
-	if err != nil {
-		return 0, err
-	}
-	epoch = r.varint()
-	return epoch, r.done()
-}
-
-func (s *Server) fitness(_ context.Context, r *reader) ([]byte, error) {
-	if err := r.done(); err != nil {
-		return nil, err
-	}
-	if s.Fitness == nil {
-		return nil, raft.ErrStopped
-	}
-	return binary.AppendVarint([]byte{codeOK}, s.Fitness()), nil
-}
-
 // Version calls Server.Version on another node. A release without the method yields errors.ErrUnsupported.
 func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (supported uint32, hold bool, err error) {
 	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodVersion}, uint64(announce)))
+	if f, ok := errors.AsType[failure](err); ok && strings.HasSuffix(f.text, unknownMethod(methodVersion).Error()) {
+		return 0, false, errors.ErrUnsupported
+	}
 	if err != nil {
-		return 0, false, unsupported(err, methodVersion)
+		return 0, false, err
 	}
 	supported, hold = uint32(r.uvarint()), r.bool()
 	return supported, hold, r.done()

@@ -46,20 +46,18 @@ func (s *Server) quotas(ctx context.Context, r *reader) ([]byte, error) {
 	return serveOpaque(ctx, s.Quotas, r)
 }
 
-// CallUsage passes a request to Server.Usage on another node. A release without the method yields errors.ErrUnsupported.
+// CallUsage passes a request to Server.Usage on another node.
 func CallUsage(ctx context.Context, mesh Mesh, node uint64, request []byte) ([]byte, error) {
-	response, err := askOpaque(ctx, mesh, node, methodUsage, request)
-	return response, unsupported(err, methodUsage)
+	return askOpaque(ctx, mesh, node, methodUsage, request)
 }
 
 func (s *Server) usage(ctx context.Context, r *reader) ([]byte, error) {
 	return serveOpaque(ctx, s.Usage, r)
 }
 
-// Probe calls Server.Probe on another node. A release without the method yields errors.ErrUnsupported.
+// Probe calls Server.Probe on another node.
 func Probe(ctx context.Context, mesh Mesh, node uint64) ([]byte, error) {
-	response, err := askOpaque(ctx, mesh, node, methodProbe, nil)
-	return response, unsupported(err, methodProbe)
+	return askOpaque(ctx, mesh, node, methodProbe, nil)
 }
 
 func (s *Server) probe(ctx context.Context, _ *reader) ([]byte, error) {

@@ -43,8 +43,6 @@ var proofs = map[byte]string{
 	methodApplied:       "the asked replica alone: who asks hands over a leadership, which Raft decides",
 	methodFingerprint:   "the asked replica alone, which it is about",
 	methodMissed:        "the asked node's belief: who asks stands for election, which Raft decides",
-	methodDisk:          "nothing: it only steers the choice of leaders and holders",
-	methodFitness:       "nothing: it only steers the choice of leaders",
 	methodTakeOver:      "nothing: a campaign is safe at any time",
 	methodPoll:          "nothing: it only starts a campaign, which Raft decides",
 	methodMetered:       "that of methodHolder",
@@ -60,8 +58,6 @@ var proofs = map[byte]string{
 	methodPlacement:     "the system shard's log",
 	methodLockMetrics:   "the sender alone: it only feeds metrics",
 	methodWaits:         "the asked node, which alone knows its calls: who asks proves the places that it tells of, and asks again",
-
-	methodSumFingerprint: "that of methodFingerprint",
 }
 
 // nobody leads the system shard.

@@ -2,10 +2,7 @@ package remote
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -28,10 +25,6 @@ type Server struct {
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool
-	// Disk, if not nil, describes this node's disk. With compare set, the caller needs a recent fsync latency.
-	Disk func(compare bool) (latency time.Duration, slow bool)
-	// Fitness returns 0 if the node should not attract leaders. Any other value identifies one uninterrupted period of health.
-	Fitness func() (epoch int64)
 	// TakeOver, if not nil, takes a leader's request that this node campaign for its shard.
 	TakeOver func(shardID uint64, from raft.Leader)
 	// Missed, if not nil, reports whether this node misses another.
@@ -87,15 +80,6 @@ func (s *Server) serve(ctx context.Context, request []byte) ([]byte, error) {
 
 // unknownMethod rejects a method. Callers recognize the rejection by its text, so that must not change.
 func unknownMethod(number byte) error { return fmt.Errorf("%w: method %d", errMalformed, number) }
-
-// unsupported turns an earlier release's rejection of a method into errors.ErrUnsupported. The rejection has no
-// code of its own, and the first release puts a prefix before its text.
-func unsupported(err error, method byte) error {
-	if f, ok := errors.AsType[failure](err); ok && strings.HasSuffix(f.text, unknownMethod(method).Error()) {
-		return errors.ErrUnsupported
-	}
-	return err
-}
 
 func (s *Server) shard(id uint64) *shard.Data {
 	if s.Shard == nil {

@@ -5,21 +5,15 @@ import (
 	"testing"
 )
 
-func TestUnknownMethodIsUnsupported(t *testing.T) {
-	const unknown = 250
-	current := (&Server{System: nobody{}}).Handle(t.Context(), []byte{unknown})
-	for _, tc := range []struct {
-		name, response string
-		want           bool
-	}{
-		{"this version", string(current), true},
-		{"the first release", "\xffremote: malformed message: method 250", true},
-		{"later releases", "\xffmalformed message: method 250", true},
-		{"a malformed request", "\xffmalformed message", false},
+func TestVersionOfAReleaseWithoutTheMethod(t *testing.T) {
+	for response, want := range map[string]bool{
+		"\xffremote: malformed message: method 107": true,
+		"\xffmalformed message: method 107":         true,
+		"\xffmalformed message":                     false,
 	} {
-		_, err := open([]byte(tc.response))
-		if got := errors.Is(unsupported(err, unknown), errors.ErrUnsupported); got != tc.want {
-			t.Errorf("%s: %v is unsupported: %t, want %t", tc.name, err, got, tc.want)
+		_, _, err := Version(t.Context(), fixedResponse(response), 1, 0)
+		if err == nil || errors.Is(err, errors.ErrUnsupported) != want {
+			t.Errorf("%q: %v", response, err)
 		}
 	}
 }

@@ -26,13 +26,12 @@ func SystemLeader(mesh Mesh, c *system.Cluster) system.Leader {
 	if node == 0 || node == c.MemberID() {
 		return nil
 	}
-	return &systemLeader{client: client{mesh: mesh, node: node, over: over}, tracksActivity: c.State().TracksActivity()}
+	return &systemLeader{client: client{mesh: mesh, node: node, over: over}}
 }
 
 // systemLeader is the system shard's leader on another node.
 type systemLeader struct {
 	client
-	tracksActivity bool
 }
 
 var _ system.Leader = (*systemLeader)(nil)
@@ -62,10 +61,10 @@ func (l *systemLeader) Confirm(ctx context.Context) (index uint64, err error) {
 	return index, r.done()
 }
 
-// Ask asks the oracle. An earlier version named no leadership, and leaves the name alone.
+// Ask asks the oracle.
 func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, voted raft.Voted) (b raft.Block, err error) {
 	method := methodAsk
-	if l.tracksActivity && (by.Confined || count == 0) {
+	if by.Confined || count == 0 {
 		method = methodAskConfined
 	}
 	request := binary.AppendUvarint([]byte{method}, uint64(count))
@@ -77,7 +76,6 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 	if voted != (raft.Voted{}) {
 		request = binary.AppendUvarint(binary.AppendUvarint(request, voted.ReplicaID), voted.Term)
 	}
-	// Witnesses need a replication factor, so a node too old to decode them never receives any.
 	if witnesses := slices.DeleteFunc(voted.Witnesses[:], func(id uint64) bool { return id == 0 }); len(witnesses) > 0 {
 		request = binary.AppendUvarint(request, uint64(len(witnesses)))
 		for _, id := range witnesses {

@@ -35,7 +35,7 @@ type Report struct {
 	LinkLatency int64 `protobuf:"varint,5,opt,name=link_latency,json=linkLatency,proto3" json:"link_latency,omitempty"`
 	// Whether that is much higher than the other members'.
 	SlowLinks bool `protobuf:"varint,6,opt,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`
-	// Whether the sender knows the fields below. Releases 1.0 and 1.1 do not.
+	// Always set. Without it, release 1.2 polls the sender for the fields below.
 	Complete bool `protobuf:"varint,7,opt,name=complete,proto3" json:"complete,omitempty"`
 	// The fsync latency in nanoseconds, or 0 if it is unknown.
 	DiskLatency int64 `protobuf:"varint,8,opt,name=disk_latency,json=diskLatency,proto3" json:"disk_latency,omitempty"`

@@ -77,9 +77,6 @@ func (r *Reporter) report(ctx context.Context) {
 	report := r.collect(state)
 	r.c.Board.post(report)
 	r.c.Board.prune(state)
-	if !state.Places() {
-		return // an older node would not know the call
-	}
 	encoded, err := proto.Marshal(report)
 	if err != nil {
 		return // only an obstacle that is not UTF-8 could cause this

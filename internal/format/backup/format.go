@@ -6,16 +6,15 @@ import "hash/crc32"
 // of which is the end, whose body is the CRC-32C of all before it. Numbers are unsigned varints,
 // the checksum is big-endian.
 const (
-	magicName   = "latchkey backup "
-	magic       = magicName + Version + "\n"
-	quotasMagic = magicName + quotasVersion + "\n"
+	magicName = "latchkey backup "
+	magic     = magicName + Version + "\n"
 )
 
-// Version is that of the format. Records of letters that are not known are skipped.
-const Version = "1"
+// Version is the format of new backups. A reader skips records with unknown letters.
+const Version = "2"
 
-// quotasVersion is the format of a backup with tenant quotas, which a reader of Version would silently skip.
-const quotasVersion = "2"
+// FirstVersion is the format without tenant quotas, which is only read.
+const FirstVersion = "1"
 
 const (
 	letterBump    byte = 'b'

@@ -121,8 +121,8 @@ func (r *reader) head() error {
 	}
 	switch {
 	case bytes.HasPrefix(first, []byte(magic)):
-	case bytes.HasPrefix(first, []byte(quotasMagic)):
-		r.summary.Version = quotasVersion
+	case bytes.HasPrefix(first, []byte(magicName+FirstVersion+"\n")):
+		r.summary.Version = FirstVersion
 	case bytes.HasPrefix(first, []byte(magicName)):
 		return ErrVersion
 	default:

@@ -26,15 +26,11 @@ type Writer struct {
 	err error
 }
 
-// NewWriter begins a backup of a revision. It takes the tenant quotas because they decide the format.
+// NewWriter begins a backup of a revision, with the tenant quotas as its first records.
 func NewWriter(w io.Writer, rev int64, quotas ...quota.Quota) *Writer {
 	sum := crc32.New(castagnoli)
 	b := &Writer{to: w, sum: sum, out: bufio.NewWriterSize(io.MultiWriter(w, sum), 256<<10)}
-	if len(quotas) == 0 {
-		b.bytes([]byte(magic))
-	} else {
-		b.bytes([]byte(quotasMagic))
-	}
+	b.bytes([]byte(magic))
 	b.bytes(binary.AppendUvarint(nil, uint64(rev)))
 	for _, q := range quotas {
 		body, err := json.Marshal(q)

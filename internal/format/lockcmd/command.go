@@ -23,8 +23,7 @@ const (
 	Blocked
 	// NotResizable means that a lease cannot be resized in place and must be replaced.
 	NotResizable
-	// Unsupported means that the command was not proposed: a node runs an older version, or the command's
-	// keys and leases lie on several shards.
+	// Unsupported means that the command was not proposed, because its keys and leases lie on several shards.
 	Unsupported
 )
 

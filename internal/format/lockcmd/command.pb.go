@@ -36,7 +36,7 @@ type Command struct {
 	Ops     []*Op    `protobuf:"bytes,6,rep,name=ops,proto3" json:"ops,omitempty"`
 	// revokes are leases to end after ops have run, unless a key may still be attached to them.
 	Revokes []int64 `protobuf:"varint,7,rep,packed,name=revokes,proto3" json:"revokes,omitempty"`
-	// renew asks the leader to renew the lease of a new entry. It needs cluster version 15.
+	// renew asks the leader to renew the lease of a new entry.
 	Renew bool `protobuf:"varint,8,opt,name=renew,proto3" json:"renew,omitempty"`
 	// renewed is the incarnation of that lease if the leader has renewed it. Only the leader sets it.
 	Renewed       uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`

@@ -709,7 +709,7 @@ type Start struct {
 	Targets uint64 `protobuf:"varint,6,opt,name=targets,proto3" json:"targets,omitempty"`
 	// The map after the commit.
 	Map []*Piece `protobuf:"bytes,7,rep,name=map,proto3" json:"map,omitempty"`
-	// The sum of the versions of the sources' records. It came with cluster version 10, like automatic.
+	// The sum of the versions of the sources' records.
 	Versions uint64 `protobuf:"varint,8,opt,name=versions,proto3" json:"versions,omitempty"`
 	// Whether the placement driver asked for the reshard.
 	Automatic     bool `protobuf:"varint,9,opt,name=automatic,proto3" json:"automatic,omitempty"`

@@ -94,7 +94,7 @@ func (p *path) run() {
 			case way.detour() && !p.direct.down.Load() && (way.down.Load() || p.direct.timely >= steadyProbes):
 				p.use(p.direct)
 			case o.route == way && o.err != nil:
-				p.ticket.Store(0) // the peer may return with an older release
+				p.ticket.Store(0) // the peer may return as another process
 			}
 		case detour := <-found:
 			searching = false
@@ -147,7 +147,7 @@ func (p *path) probe(ctx context.Context, way *route) error {
 		return err
 	}
 	way.roundTrip.Store(int64(max(time.Since(began), time.Microsecond)))
-	body, _ := result(answer, nil) // an older release responds without a ticket
+	body, _ := result(answer, nil) // a failed probe has no ticket
 	p.ticket.Store((&reader{rest: body}).number())
 	return nil
 }

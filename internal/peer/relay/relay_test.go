@@ -85,19 +85,6 @@ func TestRelayNeedsMatchingRecords(t *testing.T) {
 	}
 }
 
-func TestOlderRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
-		w.nodes[3].Close()
-		end{w: w, id: 3}.Handle(w.echo)
-		w.set(1, 2, cut)
-		time.Sleep(3 * election)
-		if answer, err := w.nodes[1].Call(t.Context(), 3, []byte("a")); string(answer) != "1:a" || w.nodes[1].Detours() > 0 {
-			t.Errorf("%q, %v, with %d detours", answer, err, w.nodes[1].Detours())
-		}
-	})
-}
-
 func TestCopyDoesNotRunAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)

@@ -58,14 +58,13 @@ func (p *process) config() member.Config {
 	return member.Config{
 		Identity: n.identity, Keyring: p.keyring(), Name: n.name, Autopilot: o.autopilot, PreferredLeaders: o.preferred,
 		Storage: raft.HostConfig{
-			MarkJournal: func() error { return nil },
-
 			DB: p.db, StateFS: n.state, TempDir: "tmp", StateDir: "state", RaftFS: n.raft, Budget: &diskspace.Budget{Usage: n.diskUsage},
 			SnapshotEntries: o.snapshotEntries, KeptEntries: o.snapshotEntries / 10, KeptBytes: 1,
 			Stall: func(shardID uint64, at string) { c.stall(n.id, shardID, at) }, BeforeSync: p.awaitDisk,
 		},
-		RaftDir: func(host string) string { return "/" + host },
-		Space:   func() diskspace.Level { return diskspace.Level(n.space.Load()) },
+		MarkJournal: func() error { return nil },
+		RaftDir:     func(host string) string { return "/" + host },
+		Space:       func() diskspace.Level { return diskspace.Level(n.space.Load()) },
 		CheckSpace: func(bytes uint64) error {
 			if c.diskFull.Load() {
 				return &diskspace.ShortError{Required: bytes}

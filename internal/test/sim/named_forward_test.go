@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 // In these tests node 1 forwards commands for shard B to node 3.
@@ -176,25 +174,5 @@ func TestForwardBatchIsDroppedWithItsLastCaller(t *testing.T) {
 		}
 		abandon()
 		gate.put(c.tb, "b/stays", "")
-	})
-}
-
-func TestForwardBatchNeedsItsClusterVersion(t *testing.T) {
-	forwarding(t, func(c *cluster, gate *process) {
-		leaders, old := gate.member.Leaders(), *gate.cluster.State()
-		old.Cluster.Version = 12
-		leaders.Batches = old.BatchesForwards
-		forwards := c.countForwards(interference{})
-		var wg sync.WaitGroup
-		for range 10 {
-			wg.Go(func() {
-				if _, err := leaders.Leader(shardB).Write(c.ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")}); err != nil {
-					c.tb.Error(err)
-				}
-			})
-		}
-		if wg.Wait(); forwards.made() != 10 {
-			c.tb.Errorf("10 puts took %d calls", forwards.made())
-		}
 	})
 }

@@ -229,7 +229,7 @@ func TestHashesWaitForHolds(t *testing.T) {
 			c.unshown("it is finished")
 		}
 		hash := func(id uint64) (shard.Fingerprint, error) {
-			return c.node(id).shards()[shardB].SumFingerprint(t.Context(), rev, -1)
+			return c.node(id).shards()[shardB].Fingerprint(t.Context(), rev, -1)
 		}
 		early := meanwhile(func() (shard.Fingerprint, error) { return hash(2) })
 		time.Sleep(time.Second)

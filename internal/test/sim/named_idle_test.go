@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
@@ -237,22 +236,5 @@ func TestRevocationOutlastsTheLastRegistration(t *testing.T) {
 		c.node(2).revoke(c.tb, id)
 		c.node(1).holdsKeys(c.tb, 0)
 		c.node(1).grant(c.tb, id, 100)
-	})
-}
-
-// upgrading is the router of a cluster whose oldest node cannot drop registrations.
-type upgrading struct{ *router.Router }
-
-func (upgrading) Unregisters() bool { return false }
-
-func TestIdleRegistrationsStayDuringAnUpgrade(t *testing.T) {
-	bubble(t, func(c *cluster) {
-		p, id := c.node(1), c.idleLease(100)
-		p.shards()[shardA].Connect(upgrading{p.router})
-		time.Sleep(idleTime)
-		c.wantRegistered(id, shardB)
-		p.shards()[shardA].Connect(p.router)
-		time.Sleep(idleTime)
-		c.wantRegistered(id)
 	})
 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
@@ -19,7 +21,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -209,15 +210,26 @@ func (c *cluster) compareJournals(shardID uint64) {
 	var want shard.Fingerprint
 	for i, p := range c.alive() {
 		d := p.shards()[shardID]
-		got, err := d.SumFingerprint(t.Context(), want.Rev, -1)
+		got, err := d.Fingerprint(t.Context(), want.Rev, -1)
 		if err != nil || i > 0 && got != want {
 			t.Errorf("node %d: %+v, %v, want %+v", p.node.id, got, err, want)
 		}
-		if _, err := d.Fingerprint(t.Context(), 0, -1); !errors.Is(err, mvcc.ErrJournaled) {
-			t.Errorf("node %d has no journal: %v", p.node.id, err)
+		if !hasJournal(t, p.db, raft.Prefix(shardID, d.Replica().ReplicaID())) {
+			t.Errorf("node %d has no journal", p.node.id)
 		}
 		want = got
 	}
+}
+
+// hasJournal reports whether the replica with a prefix has journal records, whose keys continue with "a".
+func hasJournal(tb testing.TB, db *pebble.DB, prefix []byte) bool {
+	tb.Helper()
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: slices.Concat(prefix, []byte("a")), UpperBound: slices.Concat(prefix, []byte("b"))})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	defer it.Close()
+	return it.First()
 }
 
 // turnsTaken is who was told that it has the lock.

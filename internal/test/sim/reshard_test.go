@@ -36,7 +36,7 @@ func (w *workload) reshardOnce(rnd *rand.Rand) {
 	}
 	expected := []error{
 		nil, control.ErrAborted, control.ErrBusy, control.ErrMembers, control.ErrLearner, shardmap.ErrIsSplit, shardmap.ErrNoSplit, raft.ErrTimeout, raft.ErrStopped,
-		system.ErrVersionForReshard, context.Canceled,
+		context.Canceled,
 	}
 	if !slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {
 		w.tb.Errorf("reshard at node %d: %v", p.node.id, err)

@@ -41,12 +41,6 @@ func down(nodes ...uint64) func(Survey) {
 	}
 }
 
-func legacy(applied uint64) func(Survey) {
-	return func(s Survey) {
-		s.Probes[3] = Probe{Legacy: true, Replicas: map[uint64]Replica{1: {ID: 3, Applied: applied}, 2: {ID: 3, Applied: applied}}}
-	}
-}
-
 func TestCheck(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(Survey)
@@ -67,8 +61,6 @@ func TestCheck(t *testing.T) {
 		"stop its partner":     {down(3), []uint64{2}, false, "first get n3 running"},
 		"stop two":             {down(), []uint64{2, 3}, false, "stop fewer nodes"},
 		"system shard":         {down(4, 5), []uint64{2}, false, "the system shard: no quorum without n2"},
-		"older release":        {legacy(1e6), []uint64{2}, true, "n3 runs an older release"},
-		"older and behind":     {legacy(1), []uint64{2}, false, "first get n3"},
 		"behind":               {func(s Survey) { s.Probes[3].Replicas[2] = Replica{ID: 3, Applied: 1e6} }, []uint64{2}, false, "first get n3"},
 		"stale":                {func(s Survey) { delete(s.Probes[1].Replicas, 1) }, []uint64{5}, false, "n1 cannot confirm"},
 		"stopping": {func(s Survey) {

@@ -15,7 +15,7 @@ func TestMissingFiguresDifferFromZero(t *testing.T) {
 	}
 	report(1, vitals.Infinite)
 	down(2)(s)
-	legacy(1)(s)
+	s.Probes[3] = Probe{}
 	got := Check(s, nil)
 	if m := got.Members[0]; !m.Responded || m.FreeBytes == nil || m.Version != "1.2.3" {
 		t.Errorf("a member with a full disk: %v", m)
@@ -24,7 +24,7 @@ func TestMissingFiguresDifferFromZero(t *testing.T) {
 		t.Errorf("a member that is down: %v", m)
 	}
 	if m := got.Members[2]; !m.Responded || m.FreeBytes != nil || m.Version != "" {
-		t.Errorf("a member of an older release: %v", m)
+		t.Errorf("a member without vitals: %v", m)
 	}
 	if !got.BackupsScheduled || got.BackupAgeSeconds != nil {
 		t.Errorf("before the first backup: %v", got)
