@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 // maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.
@@ -81,7 +80,7 @@ func (m maintenance) OwnKey() []byte {
 // with the same shards can be compared: one that lags in any log has the lower one.
 func (m maintenance) Status() contract.NodeStatus {
 	var status contract.NodeStatus
-	for _, r := range control.OwnReplicas(m.node.replicas) {
+	for _, r := range m.node.replicas.Own() {
 		// The applied index first, which the committed one is then not below.
 		status.RaftAppliedIndex += r.Applied()
 		status.RaftIndex += r.Committed()

@@ -13,7 +13,7 @@ import (
 )
 
 // startPlacement starts the node's reports on the shards that it leads, and its placement driver.
-func (s *service) startPlacement() {
+func (s *Service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
 		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
 		Condition: s.condition, Changed: s.changed,
@@ -34,7 +34,7 @@ func (s *service) startPlacement() {
 
 // startResharding starts the driver of reshards. It runs before the node serves, because a crash may have
 // left shards that only a driver activates.
-func (s *service) startResharding() {
+func (s *Service) startResharding() {
 	s.resharder = reshard.Start(reshard.Config{
 		Cluster: s.node.Cluster, Replicas: s.replicas, Board: s.c.Board,
 		Leaders:  s.node.Leaders(),
@@ -44,7 +44,7 @@ func (s *service) startResharding() {
 }
 
 // driveMembers starts what makes the replicas of the shards that this node leads those of the record.
-func (s *service) driveMembers() *members.Driver {
+func (s *Service) driveMembers() *members.Driver {
 	return members.Start(members.Config{
 		Record: s.node.Cluster, Groups: s.node.Groups, Applied: s.node.Applied, Log: s.c.Log,
 		Yield: s.policy.Yield, Linger: s.c.Timeout,

@@ -8,34 +8,34 @@ import (
 	"github.com/latchkey-db/latchkey/router/remote"
 )
 
-func (s *service) newPolicy() *leadership.Policy {
+func (s *Service) newPolicy() *leadership.Policy {
 	return leadership.NewPolicy(leadership.Config{
 		Self: s.c.Self, Members: s.c.Roster, System: s.node.Cluster.Replica(), Data: s.replicas.Groups,
 		State: s.node.Cluster.State, Reported: func(shardID uint64) uint64 {
 			report, _ := s.c.Board.Shard(shardID)
 			return report.Node
 		},
-		Measure: (&monitor{service: s}).round, Health: s.conditionOf, FastQuorum: s.fastQuorum,
+		Measure: (&monitor{Service: s}).round, Health: s.conditionOf, FastQuorum: s.fastQuorum,
 		Applied: s.node.Applied, TakeOver: s.askToTakeOver, Release: s.node.Cluster.Release,
 		Election: s.c.Election, Reschedule: s.c.Reschedule, Go: s.c.Go, Log: s.c.Log,
 	})
 }
 
-func (s *service) fastQuorum(voters []uint64) []uint64 {
+func (s *Service) fastQuorum(voters []uint64) []uint64 {
 	if fast := s.disk.FastQuorum(voters); fast != nil {
 		return fast
 	}
 	return s.links.FastQuorum(voters)
 }
 
-func (s *service) askToTakeOver(ctx context.Context, node, shardID uint64, from raft.Leader) {
+func (s *Service) askToTakeOver(ctx context.Context, node, shardID uint64, from raft.Leader) {
 	ctx, cancel := context.WithTimeout(ctx, s.c.Timeout)
 	defer cancel()
 	_ = remote.TakeOver(ctx, s.node.Network, node, shardID, from) // a later round retries
 }
 
 // TakeOver is remote.Server.TakeOver. The term makes a late or duplicate request harmless.
-func (s *service) TakeOver(shardID uint64, from raft.Leader) {
+func (s *Service) TakeOver(shardID uint64, from raft.Leader) {
 	for _, r := range s.candidates() {
 		if r.ShardID() == shardID && r.Leader() == from && !s.Unfit() && !s.condition().Impaired() {
 			r.Campaign(from.ReplicaID)
@@ -44,7 +44,7 @@ func (s *service) TakeOver(shardID uint64, from raft.Leader) {
 }
 
 // startLeading starts the leader policy and fast failover.
-func (s *service) startLeading(ctx context.Context) {
+func (s *Service) startLeading(ctx context.Context) {
 	if s.c.ManualLeaders {
 		return
 	}
@@ -54,7 +54,7 @@ func (s *service) startLeading(ctx context.Context) {
 }
 
 // followLayout keeps fast failover in step with the shards that serve, until ctx ends.
-func (s *service) followLayout(ctx context.Context) {
+func (s *Service) followLayout(ctx context.Context) {
 	for ctx.Err() == nil {
 		layout := s.replicas.Layout()
 		s.succession.Follow(s.candidates())
@@ -66,7 +66,7 @@ func (s *service) followLayout(ctx context.Context) {
 }
 
 // candidates returns this node's replicas of the shards that serve.
-func (s *service) candidates() []leadership.Candidate {
+func (s *Service) candidates() []leadership.Candidate {
 	all := []leadership.Candidate{s.node.Cluster.Replica()}
 	for _, r := range s.replicas.Groups() {
 		all = append(all, r)
@@ -75,31 +75,32 @@ func (s *service) candidates() []leadership.Candidate {
 }
 
 // Heard records a Raft message from a node.
-func (s *service) Heard(node uint64) { s.succession.Heard(node) }
+func (s *Service) Heard(node uint64) { s.succession.Heard(node) }
 
 // Lost starts the failover of the shards that a node led.
-func (s *service) Lost(node uint64) { s.succession.Lost(node) }
+func (s *Service) Lost(node uint64) { s.succession.Lost(node) }
 
 // Missed is remote.Server.Missed.
-func (s *service) Missed(node uint64) bool { return s.succession.Misses(node) }
+func (s *Service) Missed(node uint64) bool { return s.succession.Misses(node) }
 
 // Unfit reports whether this node must take over nothing.
-func (s *service) Unfit() bool { return s.leaving.Load() || s.c.Roster.Leaving() || s.c.DiskStuck() }
+func (s *Service) Unfit() bool { return s.leaving.Load() || s.c.Roster.Leaving() || s.c.DiskStuck() }
 
 // MoveLeaders transfers this node's leaderships to another, and reports whether that took over the system shard.
-func (s *service) MoveLeaders(ctx context.Context, node uint64) bool {
+// It may be called after Connect.
+func (s *Service) MoveLeaders(ctx context.Context, node uint64) bool {
 	return s.policy.Move(ctx, node)
 }
 
 // Leave transfers this node's leaderships before it stops, and declines new ones.
-func (s *service) Leave(ctx context.Context) {
+func (s *Service) Leave(ctx context.Context) {
 	s.leaving.Store(true)
 	s.Close()
 	s.DrainLeaders(ctx)
 }
 
 // DrainLeaders transfers this node's leaderships to any other nodes.
-func (s *service) DrainLeaders(ctx context.Context) {
+func (s *Service) DrainLeaders(ctx context.Context) {
 	if s.policy != nil {
 		s.policy.Drain(ctx)
 	}

@@ -29,7 +29,7 @@ func TestRefusalsKeepTheirDetails(t *testing.T) {
 		control.ErrNoRoom: codes.ResourceExhausted, control.ErrAborted: codes.Aborted, control.ErrMembers: codes.FailedPrecondition,
 	} {
 		err := fmt.Errorf("%w: details", is)
-		if got := status.Convert(new(placement).status(err)); got.Code() != code || got.Message() != "latchkey: "+err.Error() {
+		if got := status.Convert(new(placementServer).status(err)); got.Code() != code || got.Message() != "latchkey: "+err.Error() {
 			t.Errorf("%v becomes %v", err, got)
 		}
 	}

@@ -30,7 +30,7 @@ const (
 )
 
 // GetPlacement returns the placement driver's view and plan.
-func (p *placement) GetPlacement(ctx context.Context, _ *latchkeyv1.GetPlacementRequest) (*latchkeyv1.PlacementStatus, error) {
+func (p *placementServer) GetPlacement(ctx context.Context, _ *latchkeyv1.GetPlacementRequest) (*latchkeyv1.PlacementStatus, error) {
 	return inspect(ctx, p.mounted, p.s.status)
 }
 
@@ -59,7 +59,7 @@ func (p mounted) change(ctx context.Context, action, target string, run func() e
 }
 
 // SetPlacement changes some of the settings.
-func (p *placement) SetPlacement(ctx context.Context, r *latchkeyv1.SetPlacementRequest) (*latchkeyv1.PlacementStatus, error) {
+func (p *placementServer) SetPlacement(ctx context.Context, r *latchkeyv1.SetPlacementRequest) (*latchkeyv1.PlacementStatus, error) {
 	var given []string
 	for m, i := r.ProtoReflect(), 0; i < m.Descriptor().Fields().Len(); i++ {
 		if field := m.Descriptor().Fields().Get(i); m.Has(field) {
@@ -142,7 +142,7 @@ func checkPreference(state *system.State, text string) error {
 }
 
 // Drain starts or cancels the drain of a node.
-func (p *placement) Drain(ctx context.Context, r *latchkeyv1.DrainRequest) (*latchkeyv1.PlacementStatus, error) {
+func (p *placementServer) Drain(ctx context.Context, r *latchkeyv1.DrainRequest) (*latchkeyv1.PlacementStatus, error) {
 	action := "Drain"
 	if r.GetCancel() {
 		action = "Undrain"
@@ -160,7 +160,7 @@ func (p *placement) Drain(ctx context.Context, r *latchkeyv1.DrainRequest) (*lat
 }
 
 // MoveReplica moves a replica and waits for the end of the move.
-func (p *placement) MoveReplica(r *latchkeyv1.MoveReplicaRequest, stream grpc.ServerStreamingServer[latchkeyv1.MoveProgress]) error {
+func (p *placementServer) MoveReplica(r *latchkeyv1.MoveReplicaRequest, stream grpc.ServerStreamingServer[latchkeyv1.MoveProgress]) error {
 	permitted, done := p.host.WhileRoot(stream)
 	defer done()
 	ctx := permitted.Context()

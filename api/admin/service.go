@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
@@ -25,8 +26,8 @@ import (
 type Config struct {
 	Cluster *system.Cluster
 	// Replicas must have been started.
-	Replicas control.Replicas
-	Driver   control.Driver
+	Replicas *placement.Replicas
+	Driver   *placement.Driver
 	// Board and Reporter give the figures of remote and local shards.
 	Board    *reports.Board
 	Reporter *reports.Reporter
@@ -35,7 +36,7 @@ type Config struct {
 	Budgets  *budget.Set
 	// AskVersion is member.Member.AskVersion.
 	AskVersion func(ctx context.Context, node uint64, announce uint32) (supported uint32, hold bool, err error)
-	// Check is control.Service.Check.
+	// Check is placement.Service.Check.
 	Check func(ctx context.Context, stop func(*system.State) ([]uint64, error)) (*latchkeyv1.ClusterCheck, error)
 	// SetExcluded bars a name from automatic joining, or lets it join again.
 	SetExcluded func(ctx context.Context, name string, excluded bool) error
@@ -68,7 +69,7 @@ func (s *Service) Close() { s.counting.Stop() }
 // Register adds the services to a gRPC server.
 func (s *Service) Register(g grpc.ServiceRegistrar, host mount.Host) {
 	latchkeyv1.RegisterMembersServer(g, &members{mounted: mounted{s, host}})
-	latchkeyv1.RegisterPlacementServer(g, &placement{mounted: mounted{s, host}})
+	latchkeyv1.RegisterPlacementServer(g, &placementServer{mounted: mounted{s, host}})
 	latchkeyv1.RegisterUpgradesServer(g, &upgrades{mounted: mounted{s, host}})
 	latchkeyv1.RegisterChecksServer(g, &checks{mounted: mounted{s, host}})
 	latchkeyv1.RegisterUsageServer(g, &usageServer{mounted: mounted{s, host}})
@@ -81,8 +82,8 @@ type mounted struct {
 	host mount.Host
 }
 
-// placement implements latchkey.v1.Placement.
-type placement struct {
+// placementServer implements latchkey.v1.Placement.
+type placementServer struct {
 	latchkeyv1.UnsafePlacementServer
 	mounted
 }
@@ -90,7 +91,7 @@ type placement struct {
 type progressStream = grpc.ServerStreamingServer[latchkeyv1.ReshardProgress]
 
 // ListShards returns the active shards. Without a quorum it returns the node's own view, marked as stale.
-func (p *placement) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequest) (*latchkeyv1.ListShardsResponse, error) {
+func (p *placementServer) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequest) (*latchkeyv1.ListShardsResponse, error) {
 	return inspect(ctx, p.mounted, func(ctx context.Context) *latchkeyv1.ListShardsResponse {
 		current := p.s.catchUp(ctx)
 		list := p.s.list()
@@ -100,14 +101,14 @@ func (p *placement) ListShards(ctx context.Context, _ *latchkeyv1.ListShardsRequ
 }
 
 // Split adds split points.
-func (p *placement) Split(r *latchkeyv1.SplitRequest, stream progressStream) error {
+func (p *placementServer) Split(r *latchkeyv1.SplitRequest, stream progressStream) error {
 	return p.reshard(stream, "Split", r.GetKeys(), func(ctx context.Context, progress func(control.Progress)) error {
 		return p.s.c.Driver.Split(ctx, r.GetKeys(), progress)
 	})
 }
 
 // Merge removes a split point.
-func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) error {
+func (p *placementServer) Merge(r *latchkeyv1.MergeRequest, stream progressStream) error {
 	return p.reshard(stream, "Merge", [][]byte{r.GetKey()}, func(ctx context.Context, progress func(control.Progress)) error {
 		if len(r.GetKey()) == 0 {
 			return fmt.Errorf("%w: it is empty", shardmap.ErrBadKey)
@@ -116,7 +117,7 @@ func (p *placement) Merge(r *latchkeyv1.MergeRequest, stream progressStream) err
 	})
 }
 
-func (p *placement) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(control.Progress)) error) error {
+func (p *placementServer) reshard(stream progressStream, action string, keys [][]byte, run func(context.Context, func(control.Progress)) error) error {
 	permitted, done := p.host.WhileRoot(stream)
 	defer done()
 	ctx := permitted.Context()

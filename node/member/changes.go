@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/config"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -173,7 +173,7 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 		short: func(id uint64) bool { return s.member.Board.Condition(id).Space != diskspace.Enough },
 		caughtUp: func(id uint64) bool {
 			if state.Placement.Factor != 0 {
-				return s.caughtUp(ctx, id, []control.Group{s.Replica()}) // the data shards have their own majorities
+				return s.caughtUp(ctx, id, []placement.Group{s.Replica()}) // the data shards have their own majorities
 			}
 			return s.caughtUp(ctx, id, s.shared(id))
 		},
@@ -181,9 +181,9 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 }
 
 // shared returns this node's replicas of the shards that another node is to have, too. It omits withdrawn ones, which may be stale.
-func (s Service) shared(id uint64) []control.Group {
+func (s Service) shared(id uint64) []placement.Group {
 	state, layout := s.State(), s.member.Replicas.Layout()
-	return slices.DeleteFunc(s.member.groups(), func(g control.Group) bool {
+	return slices.DeleteFunc(s.member.groups(), func(g placement.Group) bool {
 		if layout != nil && layout.Withdrawn[g.ShardID()] {
 			return true
 		}
@@ -193,7 +193,7 @@ func (s Service) shared(id uint64) []control.Group {
 }
 
 // caughtUp reports whether a node has applied about as much as some replicas of this one.
-func (s Service) caughtUp(ctx context.Context, id uint64, groups []control.Group) bool {
+func (s Service) caughtUp(ctx context.Context, id uint64, groups []placement.Group) bool {
 	if id == s.MemberID() {
 		return true
 	}
@@ -224,10 +224,10 @@ func (s Service) Votes(ctx context.Context, id uint64) bool {
 }
 
 // groups returns this node's replicas.
-func (m *Member) groups() []control.Group {
-	all := []control.Group{hooked[control.Group](m.c.Hooks.Group, m.Cluster.Replica())}
+func (m *Member) groups() []placement.Group {
+	all := []placement.Group{hooked[placement.Group](m.c.Hooks.Group, m.Cluster.Replica())}
 	for _, r := range m.Replicas.Groups() {
-		all = append(all, hooked[control.Group](m.c.Hooks.Group, r))
+		all = append(all, hooked[placement.Group](m.c.Hooks.Group, r))
 	}
 	return all
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/keyring"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -44,7 +44,7 @@ type Config struct {
 	CheckSpace func(bytes uint64) error
 	// Space returns the level of the free disk space.
 	Space func() diskspace.Level
-	// Vitals is control.Config.Vitals.
+	// Vitals is placement.Config.Vitals.
 	Vitals func(context.Context) vitals.Report
 	// Defragment is router.Config.Compactor.
 	Defragment func(context.Context) error
@@ -100,9 +100,9 @@ type Hooks struct {
 	// changed, and the adoption of a compaction.
 	Oracle   func(Oracle) Oracle
 	Replicas func(router.Replicas) router.Replicas
-	Group    func(control.Group) control.Group
+	Group    func(placement.Group) placement.Group
 	Sweep    func(Sweep) Sweep
-	// Reschedule wraps control.Config.Reschedule.
+	// Reschedule wraps placement.Config.Reschedule.
 	Reschedule func(func()) func()
 	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
 	Frame func(frame []byte) []byte

@@ -19,7 +19,7 @@ import (
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
 	"github.com/latchkey-db/latchkey/node/bootstrap"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
@@ -33,17 +33,17 @@ type Member struct {
 	Roster    *Roster
 	Budgets   *budget.Set
 	Delivery  *delivery.Node
-	Placement control.Service
+	Placement *placement.Service
 	// Network, SystemHost and DataHost are set by Open.
 	Network              peer.Network
 	SystemHost, DataHost *raft.Host
 	// Cluster and Replicas are set by StartSystem. Replicas then owns DataHost.
 	Cluster  *system.Cluster
-	Replicas control.ReplicaSet
+	Replicas *placement.Replicas
 	// Resharding, Reporter and Placing are set by Join.
-	Resharding control.Resharder
+	Resharding *placement.Resharder
 	Reporter   *reports.Reporter
-	Placing    control.Driver
+	Placing    *placement.Driver
 	// Router and Tenants are set by StartRouter.
 	Router  *router.Router
 	Tenants *tenant.Enforcer

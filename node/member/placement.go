@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/placement"
-	"github.com/latchkey-db/latchkey/placement/control"
 )
 
-func (m *Member) newPlacement() control.Service {
-	return placement.NewService(control.Config{
+func (m *Member) newPlacement() *placement.Service {
+	return placement.NewService(placement.Config{
 		Self: m.Roster.self, Roster: m.Roster, Board: &m.Board, LogWrites: &m.logWrites, DiskStuck: m.diskStuck, Vitals: m.c.Vitals,
 		SystemHostID: func(node uint64) string { return HostID(systemHost, node) },
 		DataHostID:   func(node uint64) string { return HostID(dataHost, node) },

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/node/bootstrap"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -50,7 +50,7 @@ type Roster struct {
 	met map[uint64]peer.Hello
 }
 
-var _ control.Roster = (*Roster)(nil)
+var _ placement.Roster = (*Roster)(nil)
 
 // newRoster returns what a node's directory says. alone is the node as its flags have it, for one whose directory
 // names no others.

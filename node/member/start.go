@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/bootstrap"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/system"
@@ -43,7 +43,7 @@ func (m *Member) StartSystem() (err error) {
 	if err != nil {
 		return err
 	}
-	m.Replicas = m.Placement.Open(control.Node{
+	m.Replicas = m.Placement.Open(placement.Node{
 		Network: m.Network, SystemHost: m.SystemHost, DataHost: m.DataHost, Cluster: m.Cluster, Oracle: m.oracle(), First: first,
 		Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
 		Detoured: m.detoured, RoundTrip: m.roundTrip, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),

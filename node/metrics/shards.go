@@ -7,7 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -24,11 +24,11 @@ func withoutVote(cluster *system.Cluster) func(*raft.Replica) float64 {
 }
 
 // followShards registers the metrics that each scrape sums over this node's replicas.
-func (m *Metrics) followShards(cluster *system.Cluster, local control.Replicas) error {
+func (m *Metrics) followShards(cluster *system.Cluster, local *placement.Replicas) error {
 	groups := func(value func(*raft.Replica) float64) func() float64 {
 		return func() float64 {
 			sum := value(cluster.Replica())
-			for _, r := range control.OwnReplicas(local) {
+			for _, r := range local.Own() {
 				sum += value(r)
 			}
 			return sum

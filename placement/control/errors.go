@@ -5,8 +5,7 @@ import (
 	"fmt"
 )
 
-// The reasons for which a reshard does not start, beside those of package shardmap and
-// system.ErrVersionForReshard. Nothing was changed.
+// The reasons for which a reshard does not start, besides those of package shardmap. Nothing was changed.
 var (
 	// ErrBusy is returned while another reshard runs.
 	ErrBusy = errors.New("another split or merge is running; retry when it has finished")

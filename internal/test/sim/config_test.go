@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/bootstrap"
 	"github.com/latchkey-db/latchkey/node/member"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -124,16 +124,16 @@ func (p *process) hooks() member.Hooks {
 		}
 	}
 	if c.monitor != nil {
-		h.Group = func(g control.Group) control.Group { return watchedGroup{g, p} }
+		h.Group = func(g placement.Group) placement.Group { return watchedGroup{g, p} }
 	} else if !c.options.unwatched {
-		h.Group = func(g control.Group) control.Group { return fixedGroup{g} }
+		h.Group = func(g placement.Group) placement.Group { return fixedGroup{g} }
 	}
 	return h
 }
 
 // fixedGroup keeps the membership driver idle in a cluster whose members never change. The driver's reads take a mutex
 // that dragonboat holds during a stalled apply, and fake time stands still while a goroutine waits for a mutex.
-type fixedGroup struct{ control.Group }
+type fixedGroup struct{ placement.Group }
 
 func (fixedGroup) Serving() uint64 { return 0 }
 

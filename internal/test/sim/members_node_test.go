@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -139,11 +139,11 @@ func (p *process) election() time.Duration {
 
 // watchedGroup is a replica whose steps of membership the monitor hears of.
 type watchedGroup struct {
-	control.Group
+	placement.Group
 	p *process
 }
 
-var _ control.Group = watchedGroup{}
+var _ placement.Group = watchedGroup{}
 
 func (g watchedGroup) Members(ctx context.Context) (raft.Members, error) {
 	m, err := g.Group.Members(ctx)

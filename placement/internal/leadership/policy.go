@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/placement/internal/probation"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
@@ -28,7 +27,7 @@ type Config struct {
 	// System is this node's replica of the system shard. Data returns those of the data shards by ID.
 	System  *raft.Replica
 	Data    func() map[uint64]*raft.Replica
-	Members control.Members
+	Members Members
 	// State returns the system shard's state, and Reported the node that last reported that it leads a shard, or 0.
 	State    func() *system.State
 	Reported func(shardID uint64) (node uint64)

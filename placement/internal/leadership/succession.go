@@ -11,7 +11,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
 )
 
 // settleFactor is how many election timeouts a node that was given up is left alone, silent
@@ -35,7 +34,7 @@ const settleFactor = 4
 type Succession struct {
 	self uint64
 	// members are the cluster's.
-	members control.Members
+	members Members
 	// heartbeat is Raft's heartbeat, and election the shortest timeout of an election.
 	heartbeat, election time.Duration
 	// unheard counts, for each other node, this node's own heartbeats since something was
@@ -72,7 +71,7 @@ type Candidate interface {
 
 // NewSuccession returns the succession of the node self. ask asks a node whether it misses
 // another, heartbeat is Raft's heartbeat, and election the shortest timeout of an election.
-func NewSuccession(self uint64, members control.Members, heartbeat, election time.Duration,
+func NewSuccession(self uint64, members Members, heartbeat, election time.Duration,
 	ask func(ctx context.Context, node, missing uint64) (bool, error),
 ) *Succession {
 	return &Succession{

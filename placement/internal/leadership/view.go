@@ -8,6 +8,17 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
+// Members is a node's current view of the cluster's members.
+type Members interface {
+	// Voters returns the voting nodes that are not leaving, in ascending order.
+	Voters() []uint64
+	// VotersOf returns those of them whose replica of a shard votes and is not leaving, in ascending order.
+	VotersOf(shardID uint64) []uint64
+	// NodeOf and ReplicaOf map between a shard's replicas and nodes. They return 0 if there is none.
+	NodeOf(shardID, replicaID uint64) uint64
+	ReplicaOf(shardID, node uint64) uint64
+}
+
 // replicas returns the local replicas in the order of their transfer. The system shard is last, because the others
 // get no revisions while it moves.
 func (p *Policy) replicas() []*raft.Replica {

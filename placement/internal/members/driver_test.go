@@ -10,13 +10,12 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // group is a shard with two replicas, of which the second is to vote. Its steps are noted.
 type group struct {
-	control.Group
+	Group
 	have  raft.Members
 	match uint64
 	steps []string
@@ -67,7 +66,7 @@ func TestWhoHasNothingDoesNotVote(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := &group{have: raft.Members{Voters: hosts(1), NonVoting: hosts(2)}, match: tc.match}
 				d := Start(Config{
-					Record: record{}, Groups: func() []control.Group { return []control.Group{g} },
+					Record: record{}, Groups: func() []Group { return []Group{g} },
 					Host:    func(uint64, uint64) string { return "host" },
 					Applied: func(context.Context, uint64, uint64) (uint64, error) { return tc.applied, nil },
 					Log:     slog.New(slog.DiscardHandler),
@@ -132,7 +131,7 @@ func TestWhoWasNeverAddedIsRemoved(t *testing.T) {
 				}
 				sys := &letGo{group: group{have: raft.Members{Voters: hosts(1), Removed: gone}}, id: shardmap.SystemShard, term: 1}
 				d := Start(Config{
-					Record: r, Groups: func() []control.Group { return []control.Group{sys, data} },
+					Record: r, Groups: func() []Group { return []Group{sys, data} },
 					Host: func(uint64, uint64) string { return "host" },
 					Log:  slog.New(slog.DiscardHandler),
 				})

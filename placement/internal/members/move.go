@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -17,7 +16,7 @@ type departure struct {
 
 // move takes the steps of a shard's running move that are no membership changes: it reports progress, and
 // transfers the leadership of a leaving replica. It reports whether it took one.
-func (d *Driver) move(ctx context.Context, g control.Group, p plan, h system.ShardRecord, factor int) bool {
+func (d *Driver) move(ctx context.Context, g Group, p plan, h system.ShardRecord, factor int) bool {
 	switch {
 	case h.Leaving == p.self:
 		d.c.Yield(ctx, h.ID)

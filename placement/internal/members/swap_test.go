@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -80,7 +79,7 @@ func TestMovedReplicasSwapTheirVote(t *testing.T) {
 				m := &moving{group: group{have: raft.Members{Voters: hosts(1, 2, 3), NonVoting: hosts(4)}}, dead: tc.dead}
 				d := Start(Config{
 					Record: m, Linger: 7 * time.Second, Log: slog.New(slog.DiscardHandler),
-					Groups:  func() []control.Group { return []control.Group{m} },
+					Groups:  func() []Group { return []Group{m} },
 					Host:    func(uint64, uint64) string { return "host" },
 					Applied: func(context.Context, uint64, uint64) (uint64, error) { return 80, nil },
 				})

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/placement/internal/probation"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -59,7 +58,7 @@ type uptimes struct {
 }
 
 // observe adds one interval. A chosen voter keeps up only after its promotion, so one that cannot be promoted is replaced too.
-func (u *uptimes) observe(state *system.State, g control.Group, term uint64) {
+func (u *uptimes) observe(state *system.State, g Group, term uint64) {
 	last := u.of
 	if u.term != term {
 		last = nil
@@ -74,7 +73,7 @@ func (u *uptimes) observe(state *system.State, g control.Group, term uint64) {
 }
 
 // chooseVoters updates the standby marks if the system shard, g, has a cap on its voters (docs/design/voters.md).
-func (d *Driver) chooseVoters(ctx context.Context, g control.Group, term uint64) {
+func (d *Driver) chooseVoters(ctx context.Context, g Group, term uint64) {
 	state := d.c.Record.State()
 	if state.Placement.SystemVoters == 0 {
 		d.uptimes = uptimes{}

@@ -149,3 +149,14 @@ func (s *Set) Groups() map[uint64]*raft.Replica {
 	}
 	return groups
 }
+
+// Own returns the replicas that serve or are withdrawn.
+func (s *Set) Own() (own []*raft.Replica) {
+	l := s.Layout()
+	for id, d := range s.Running() {
+		if l.Shards[id] != nil || l.Withdrawn[id] {
+			own = append(own, d.Replica())
+		}
+	}
+	return own
+}
