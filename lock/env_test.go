@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
@@ -151,7 +152,7 @@ func startRouter(t *testing.T, m shardmap.Map, version uint32, applied contract.
 	}
 	r := router.New(router.Config{
 		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
-		Shards: shards, WideWrites: true, Timeout: 7 * time.Second,
+		Replicas: fixedlayout.New(&system.State{Map: m}, shards), WideWrites: true, Timeout: 7 * time.Second,
 	})
 	for _, d := range shards {
 		d.Connect(r)

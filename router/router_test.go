@@ -29,6 +29,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -113,11 +114,10 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 			t.Fatal(err)
 		}
 	}
+	state := system.State{Map: m, Order: system.OrderRecord{Compacted: -1}, Cluster: system.ClusterRecord{Version: system.Version}}
 	s.Router = New(Config{
-		System: fixedSystem{system.State{
-			Map: m, Order: system.OrderRecord{Compacted: -1}, Cluster: system.ClusterRecord{Version: system.Version},
-		}},
-		Order: order, UserStore: newestUsers{}, Self: 1, Shards: s.shards, Timeout: 7 * time.Second, WideWrites: true,
+		System: fixedSystem{state}, Replicas: fixedlayout.New(&state, s.shards),
+		Order: order, UserStore: newestUsers{}, Self: 1, Timeout: 7 * time.Second, WideWrites: true,
 	})
 	for _, d := range s.shards {
 		d.Connect(s.Router)

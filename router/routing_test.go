@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -16,7 +17,8 @@ func (fencedShard) Fence() shard.Fence { return shard.Fence{Epoch: 1} }
 
 // A watch may have polled an event from a shard just before a move or split replaces that shard.
 func TestBarrierOutlastsItsShard(t *testing.T) {
-	r := New(Config{System: fixedSystem{system.State{Map: two}}})
+	state := system.State{Map: two}
+	r := New(Config{System: fixedSystem{state}, Replicas: fixedlayout.New(&state, nil)})
 	defer r.Close()
 	r.current.Store(&routing{Router: r, shards: map[uint64]dataShard{99: fencedShard{}}})
 	if err := r.ProveUsers(t.Context(), auth.New()); !errors.Is(err, ErrOutdated) {

@@ -22,7 +22,7 @@ import (
 
 // another returns a second router over the same shards, which has served no client yet.
 func (s *testCluster) another() *Router {
-	return New(Config{System: s.system, Order: s.order, Shards: s.shards, Timeout: s.timeout})
+	return New(Config{System: s.system, Order: s.order, Replicas: s.replicas, Timeout: s.timeout})
 }
 
 // everywhere is a serializable read of all keys.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -65,7 +66,8 @@ func TestLocalClosingIgnoresReplacedReplicas(t *testing.T) {
 		if publish(d.Store); passes(s.newLocalShard(d.Data, new(atomic.Int64))) {
 			t.Fatal("a replica outside the layout used its revisions")
 		}
-		if s.replicas.(*fixedShards).layout.Store(nil); passes(d) {
+		s.replicas.(*fixedlayout.Replicas).Republish()
+		if passes(d) {
 			t.Fatal("a revision of the previous layout counted")
 		}
 		if publish(d.Store); !passes(d) {

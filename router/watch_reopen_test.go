@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -55,7 +56,7 @@ func TestReopenedWatcherKeepsBufferedEvents(t *testing.T) {
 
 		// A routing without a predecessor has new handles for all shards, as after a replica move.
 		s.current.Store(nil)
-		s.replicas.(*fixedShards).layout.Swap(nil).Retire()
+		s.replicas.(*fixedlayout.Replicas).Republish()
 		if drain(); g.watches[1].merged == before {
 			t.Fatal("the watcher was not reopened")
 		}
