@@ -49,39 +49,9 @@ func (s *Service) startLeading(ctx context.Context) {
 		return
 	}
 	s.policy.Start(ctx)
-	s.succession.Start(s.candidates())
+	s.Elector.Follow(s.candidates())
 	s.c.Go(func() { s.followLayout(ctx) })
 }
-
-// followLayout keeps fast failover in step with the shards that serve, until ctx ends.
-func (s *Service) followLayout(ctx context.Context) {
-	for ctx.Err() == nil {
-		layout := s.replicas.Layout()
-		s.succession.Follow(s.candidates())
-		select {
-		case <-layout.Current.Done():
-		case <-ctx.Done():
-		}
-	}
-}
-
-// candidates returns this node's replicas of the shards that serve.
-func (s *Service) candidates() []leadership.Candidate {
-	all := []leadership.Candidate{s.node.Cluster.Replica()}
-	for _, r := range s.replicas.Groups() {
-		all = append(all, r)
-	}
-	return all
-}
-
-// Heard records a Raft message from a node.
-func (s *Service) Heard(node uint64) { s.succession.Heard(node) }
-
-// Lost starts the failover of the shards that a node led.
-func (s *Service) Lost(node uint64) { s.succession.Lost(node) }
-
-// Missed is remote.Server.Missed.
-func (s *Service) Missed(node uint64) bool { return s.succession.Misses(node) }
 
 // Unfit reports whether this node must take over nothing.
 func (s *Service) Unfit() bool { return s.leaving.Load() || s.c.Roster.Leaving() || s.c.DiskStuck() }

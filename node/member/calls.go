@@ -36,8 +36,8 @@ func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetric
 }
 
 func (m *Member) handle(s remote.Server) {
-	s.Missed, s.Attest = m.Placement.Missed, m.c.Keyring.Attest
-	s.Poll, s.Version = m.servePolls, m.serveVersion
+	s.Missed, s.Attest = m.Placement.Elector.Misses, m.c.Keyring.Attest
+	s.Poll, s.Version = m.Placement.ServePolls, m.serveVersion
 	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
 }
 

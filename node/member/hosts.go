@@ -36,7 +36,7 @@ func (m *Member) Open(network peer.Network) (err error) {
 		c.Resolve = func(target string) (string, bool) { return target, true }
 		c.Tick, c.HeartbeatTicks, c.ElectionTicks = m.c.Tick, uint64(m.c.Heartbeat/m.c.Tick), uint64(m.c.Election/m.c.Tick)
 		c.Syncer, c.LogWrites, c.Log = m.syncer, &m.logWrites, m.log
-		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.Placement.Heard, m.diskStuck, m.c.Hooks.Frame}
+		c.Wire = &wire{m.Network.HostWire(name), &hosts{name: name, nodes: m.Roster.reachable}, m.Placement.Elector.Heard, m.diskStuck, m.c.Hooks.Frame}
 		if name == dataHost && c.Budget != nil { // the node cannot serve without its system replica
 			c.AdmitEntries = c.Budget.AdmitEntries
 		}

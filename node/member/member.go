@@ -110,7 +110,7 @@ func (m *Member) Refused(e *peer.RefusedError) {
 }
 
 // Gone is peer.Config.Gone.
-func (m *Member) Gone(node uint64) { m.Placement.Lost(node) }
+func (m *Member) Gone(node uint64) { m.Placement.Elector.Lost(node) }
 
 // Unhurried is peer.Config.Unhurried.
 func Unhurried(request, answer []byte) bool { return remote.Unhurried(relay.Unwrap(request), answer) }

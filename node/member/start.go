@@ -64,8 +64,8 @@ func (m *Member) oracle() Oracle { return hooked[Oracle](m.c.Hooks.Oracle, m.Clu
 func (m *Member) Join(ctx context.Context, early func() error) error {
 	stop := m.SayWaitingForQuorum(ctx, m.Network)
 	defer stop()
-	stopElecting := m.electLeaders(ctx)
-	defer stopElecting()
+	stopPolling := m.Placement.Elector.Start()
+	defer stopPolling()
 	end := m.serveEarly(ctx, early)
 	err := m.join(ctx)
 	if failed := end(); failed != nil {

@@ -76,11 +76,12 @@ func TestDiskHysteresis(t *testing.T) {
 }
 
 func TestSlowNodeCampaignsLast(t *testing.T) {
-	slow := NewSuccession(20, threeNodes{10, 20, 30}, testBeat, testElection, missesNobody)
-	fast := NewSuccession(30, threeNodes{10, 20, 30}, testBeat, testElection, missesNobody)
+	slow := NewElector(ElectorConfig{Self: 20, Election: testElection})
+	fast := NewElector(ElectorConfig{Self: 30, Election: testElection})
 	slow.SetSlow(true)
 	for id := range uint64(2) {
-		if late, early := slow.turns(id, 10), fast.turns(id, 10); late[0] <= early[0] || slices.Contains(early, late[0]) {
+		v := vacancy{shardID: id, voters: []uint64{10, 20, 30}, lost: 10}
+		if late, early := slow.turns(v), fast.turns(v); late[0] <= early[0] || slices.Contains(early, late[0]) {
 			t.Errorf("shard %d: the slow node campaigns at %v and the fast one at %v", id, late, early)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 type reason int
 
 const (
-	// departure: the leader has failed, or must give up the shard.
+	// departure: the leader must give up the shard.
 	departure reason = iota
 	// slowness: the leader has a slow disk or slow links.
 	slowness
@@ -56,12 +56,7 @@ type shardView struct {
 
 // successors returns the nodes that may take over a shard for a reason, best first. It is a pure function.
 func successors(s shardView, why reason) (nodes []uint64) {
-	if len(s.others) == 0 {
-		return nil
-	}
-	// Ties are broken by a rotation, which spreads the shards. All releases must agree on it for failover.
-	first := s.id % uint64(len(s.others))
-	ranked := slices.Concat(s.others[first:], s.others[:first])
+	ranked := rotate(s.id, s.others)
 	slices.SortStableFunc(ranked, compare)
 	for _, v := range ranked {
 		if s.admits(v, why) {

@@ -73,11 +73,15 @@ func TestSuccessors(t *testing.T) {
 	}
 }
 
-// Releases 1.0 and 1.1 campaign in this order. Any other would split votes in a mixed cluster.
+// All releases campaign in this order. Any other would split votes in a mixed cluster.
 func TestTiesRotateByShard(t *testing.T) {
 	s := shardView{id: 5, others: []voter{{node: 1}, {node: 2}, {node: 3}, {node: 4}}}
 	if got := successors(s, departure); !slices.Equal(got, []uint64{2, 3, 4, 1}) {
 		t.Errorf("successors %v", got)
+	}
+	v := vacancy{shardID: 5, voters: []uint64{1, 2, 3, 4, 5}, lost: 3}
+	if got := v.candidates(); !slices.Equal(got, []uint64{2, 4, 5, 1}) {
+		t.Errorf("candidates %v", got)
 	}
 }
 
@@ -87,14 +91,19 @@ type amongNine struct{ threeNodes }
 func (amongNine) Voters() []uint64 { return []uint64{1, 2, 3, 4, 5, 6, 10, 20, 30} }
 
 // Only a shard's own voters can miss its leader, and only they take turns.
-func TestSuccessionWithinACopyset(t *testing.T) {
+func TestFailoverWithinACopyset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		members := amongNine{threeNodes{10, 20, 30}}
-		s := NewSuccession(20, members, testBeat, testElection, func(_ context.Context, node, _ uint64) (bool, error) {
-			return slices.Contains(members.threeNodes[:], node), nil
+		s := NewElector(ElectorConfig{
+			Self: 20, Members: members, Heartbeat: testBeat, Election: testElection,
+			Misses: func(_ context.Context, node, _ uint64) (bool, error) {
+				return slices.Contains(members.threeNodes[:], node), nil
+			},
 		})
 		seat := newSeat(2, 1)
-		s.Start([]Candidate{seat})
+		caughtUp := s.Start()
+		caughtUp()
+		s.Follow([]Candidate{seat})
 		time.Sleep(testElection + testBeat/2)
 		s.Close()
 		if len(seat.stood) != 1 {

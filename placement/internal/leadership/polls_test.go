@@ -1,8 +1,9 @@
-package startup
+package leadership
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,15 @@ func leaderless(shardID uint64, voters ...uint64) func() map[uint64]raft.Elector
 	return func() map[uint64]raft.Electorate {
 		return map[uint64]raft.Electorate{shardID: {Membership: membership, Voters: voters}}
 	}
+}
+
+// pollFor runs the elector of a starting node for a time.
+func pollFor(d time.Duration, c ElectorConfig) {
+	c.Heartbeat = time.Hour
+	e := NewElector(c)
+	defer e.Close()
+	e.Start()
+	time.Sleep(d)
 }
 
 func TestNomination(t *testing.T) {
@@ -42,13 +52,11 @@ func TestNomination(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				ctx, cancel := context.WithTimeout(t.Context(), 2*grace)
-				defer cancel()
 				var got nomination
 				var first sync.Once
 				began := time.Now()
-				Elect(ctx, Config{
-					Timeout:    time.Minute,
+				pollFor(2*grace, ElectorConfig{
+					Election:   time.Minute,
 					Leaderless: leaderless(shardID, 1, 2, 3),
 					Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
 						if term := polls[0].Nominate; term != 0 && polls[0].Membership == membership {
@@ -71,11 +79,9 @@ func TestNomination(t *testing.T) {
 
 func TestOldResponseNominatesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*grace)
-		defer cancel()
 		began := time.Now()
-		Elect(ctx, Config{
-			Timeout:    time.Minute,
+		pollFor(3*grace, ElectorConfig{
+			Election:   time.Minute,
 			Leaderless: leaderless(3, 1, 2, 0),
 			Poll: func(ctx context.Context, node uint64, polls []raft.Poll) (map[uint64]raft.Standing, error) {
 				if polls[0].Nominate != 0 {
@@ -87,5 +93,37 @@ func TestOldResponseNominatesNobody(t *testing.T) {
 				return map[uint64]raft.Standing{3: idle(2, 2, 9)}, ctx.Err()
 			},
 		})
+	})
+}
+
+// The polls are frequent, so they must not count as heartbeats. They end once the node has caught up.
+func TestFailoverFollowsThePolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var polls atomic.Int64
+		e := NewElector(ElectorConfig{
+			Self: 20, Members: threeNodes{10, 20, 30}, Heartbeat: testBeat, Election: testElection,
+			Leaderless: leaderless(3, 10, 20, 30), Misses: missesNobody,
+			Poll: func(context.Context, uint64, []raft.Poll) (map[uint64]raft.Standing, error) {
+				polls.Add(1)
+				return map[uint64]raft.Standing{3: {}}, nil
+			},
+		})
+		defer e.Close()
+		caughtUp := e.Start()
+		time.Sleep(2*testElection + pollInterval/2)
+		caughtUp()
+		e.Follow([]Candidate{newSeat(4, 1)})
+		before := polls.Load()
+		time.Sleep(testElection - testBeat/2)
+		if e.Misses(10) {
+			t.Error("the leader was missed before an election timeout")
+		}
+		time.Sleep(testBeat)
+		if !e.Misses(10) {
+			t.Error("the silent leader is not missed")
+		}
+		if after := polls.Load(); before == 0 || after != before {
+			t.Errorf("%d polls while the node started, and %d afterwards", before, after-before)
+		}
 	})
 }

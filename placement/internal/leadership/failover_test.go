@@ -85,11 +85,11 @@ func (n threeNodes) NodeOf(_, replicaID uint64) uint64 {
 
 func (n threeNodes) ReplicaOf(_, node uint64) uint64 { return uint64(slices.Index(n[:], node) + 1) }
 
-// bench is the succession of one of three nodes, 10, 20 and 30, with a seat in each of
+// bench is the elector of one of three nodes, 10, 20 and 30, with a seat in each of
 // some shards that the first leads. ask answers for the others.
-func bench(t *testing.T, self uint64, shards int, ask func(ctx context.Context, node, missing uint64) (bool, error)) (*Succession, []*seat) {
+func bench(t *testing.T, self uint64, shards int, ask func(ctx context.Context, node, missing uint64) (bool, error)) (*Elector, []*seat) {
 	t.Helper()
-	s := NewSuccession(self, threeNodes{10, 20, 30}, testBeat, testElection, ask)
+	s := NewElector(ElectorConfig{Self: self, Members: threeNodes{10, 20, 30}, Heartbeat: testBeat, Election: testElection, Misses: ask})
 	var seats []*seat
 	var all []Candidate
 	for i := range shards {
@@ -97,7 +97,9 @@ func bench(t *testing.T, self uint64, shards int, ask func(ctx context.Context, 
 		seats = append(seats, c)
 		all = append(all, c)
 	}
-	s.Start(all)
+	caughtUp := s.Start()
+	caughtUp()
+	s.Follow(all)
 	return s, seats
 }
 
@@ -327,7 +329,7 @@ func TestOnlyTheGoneAreStoodAgainst(t *testing.T) {
 }
 
 // Who leads is left alone after close.
-func TestSuccessionEnds(t *testing.T) {
+func TestClosedElectorDoesNotCampaign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, seats := bench(t, 20, 4, missesNobody)
 		s.Lost(10)
