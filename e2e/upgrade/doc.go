@@ -1,3 +1,3 @@
-// Package upgrade runs an earlier version of the server and replaces it by the present one,
-// node by node, under load.
+// Package upgrade runs earlier releases of the server, and replaces them with this build: the latest release node by
+// node and under load, and older ones after a full stop.
 package upgrade

@@ -16,29 +16,14 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // Under load, a held cluster is upgraded, splits a shard, replaces a node, and is rolled back. It is then upgraded
-// again and finalized, after which the old release refuses to start, unless it has this build's cluster version.
+// again and finalized, after which the latest release refuses to start, unless it has this build's cluster version.
 func TestHoldRollBackAndFinalize(t *testing.T) {
+	old := latestRelease.server(t)
 	t.Parallel()
-	recent := []release{latestRelease}
-	if latestVersion == system.Version {
-		recent = append(recent, previousRelease) // an upgrade from the latest release leaves nothing to finalize
-	}
-	for _, r := range testenv.Sized(recent, []release{thirdRelease, fourthRelease, fifthRelease, sixthRelease, latestRelease}) {
-		t.Run(r.String(), func(t *testing.T) {
-			old := r.server(t)
-			t.Parallel()
-			holdRollBackAndFinalize(t, r, old)
-		})
-	}
-}
-
-func holdRollBackAndFinalize(t *testing.T, r release, old string) {
-	t.Helper()
 	now, err := harness.Server()
 	succeed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -97,26 +82,14 @@ func holdRollBackAndFinalize(t *testing.T, r release, old string) {
 	locks := &heldLocks{t: t, clients: clients}
 	locks.check(ctx, len(c.Nodes))
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
-	pending, before14 := before < system.Version, r == thirdRelease || r == fourthRelease
+	pending := before < system.Version
 
-	if before14 {
-		expect("placement set --system-voters 3 --window 1m", "did not apply --system-voters")
-	}
 	roll(held, c.Nodes[:2]...)
 	if pending {
 		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
 	}
 	expect("check --stop n2", "It is safe to stop n2")
-	if r == thirdRelease { // it has no probe
-		expect("check --stop n2", "n3 runs an older release")
-	}
 	roll(held, last)
-	if r == thirdRelease {
-		expect("quota set a --keys 1", "upgrade finalize")
-	}
-	if before14 {
-		expect("placement set --replication-factor 3 --system-voters 3", "upgrade finalize")
-	}
 	expect("shard split zebra", `"zebra"`)
 	succeed(t, last.Lose())
 	if pending {
@@ -152,12 +125,8 @@ func holdRollBackAndFinalize(t *testing.T, r release, old string) {
 		for version(ctx, t, last) != system.Version {
 			locks.check(ctx, len(c.Nodes))
 		}
-		locks.check(ctx, len(c.Nodes)) // this lock starts the node's journal
 		launch(old, last)
-		refusal := "written by a newer version of Latchkey"
-		if before14 {
-			refusal = "data directory has an unknown format: 6"
-		}
+		const refusal = "written by a newer version of Latchkey"
 		if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
 			t.Errorf("a late rollback: ended %v, %v", ended, how)
 		}

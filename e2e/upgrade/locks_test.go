@@ -78,23 +78,15 @@ func (h *heldLocks) release(ctx context.Context) {
 	}
 }
 
-// checkMinimum requests a minimum hold at every node. Unless the cluster keeps it, an older node ignores the field and a
-// newer one rejects it.
-func (h *heldLocks) checkMinimum(ctx context.Context, nodes int, kept bool) {
+// checkMinimum requests a minimum hold at every node.
+func (h *heldLocks) checkMinimum(ctx context.Context, nodes int) {
 	h.t.Helper()
 	for node := range nodes {
-		r := &latchkeyv1.AcquireRequest{
-			LockKey: fmt.Sprint("minimum-", kept), Mode: latchkeyv1.Mode_SHARED, LeaseTimeMs: leaseMillis, HoldAtLeastMs: leaseMillis,
-		}
-		resp, err := h.node(node).Acquire(ctx, r, grpc.WaitForReady(true))
-		for status.Code(err) == codes.Unavailable {
-			resp, err = h.node(node).Acquire(ctx, r, grpc.WaitForReady(true))
-		}
-		if !kept && status.Code(err) == codes.InvalidArgument {
-			continue
-		}
-		if !resp.GetAcquired() || (resp.Grants[0].HoldAtLeastMs != 0) != kept {
-			h.t.Errorf("node %d responded to a minimum hold with %v, %v", node, resp, err)
+		resp := retried(ctx, h.t, h.node(node).Acquire, &latchkeyv1.AcquireRequest{
+			LockKey: "minimum", Mode: latchkeyv1.Mode_SHARED, LeaseTimeMs: leaseMillis, HoldAtLeastMs: leaseMillis,
+		})
+		if !resp.GetAcquired() || resp.Grants[0].HoldAtLeastMs == 0 {
+			h.t.Errorf("node %d responded to a minimum hold with %v", node, resp)
 		}
 	}
 }

@@ -15,25 +15,17 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // versionMetric is the cluster version as a node knows it.
 const versionMetric = "latchkey_cluster_version"
 
-// Nodes of an earlier version are replaced by those of this one, one by one, on the same
-// directories, while clients write, watch, keep leases and pass locks round. Nothing that was
-// acknowledged is lost, no lease ends that is kept, no watch misses anything and no lock
-// has two holders. When the last has been replaced, and not before, the cluster version is that of this build.
+// This build replaces the latest release node by node, while clients write, watch, keep leases and pass locks. No
+// acknowledged write is lost, no renewed lease ends, no watch misses an event and no lock has two holders. The cluster
+// version rises only after the last node has been replaced.
 func TestUpgradeNodeByNode(t *testing.T) {
-	for _, r := range testenv.Sized([]release{latestRelease}, []release{secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, latestRelease}) {
-		t.Run(r.String(), func(t *testing.T) { upgradeNodeByNode(t, r.server(t)) })
-	}
-}
-
-func upgradeNodeByNode(t *testing.T, before string) {
-	t.Helper()
+	before := latestRelease.server(t)
 	now, err := harness.Server()
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +101,7 @@ func upgradeNodeByNode(t *testing.T, before string) {
 				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(c.Nodes), v, made)
 			}
 			locks.check(ctx, len(c.Nodes))
-			locks.checkMinimum(ctx, len(c.Nodes), made >= 15)
+			locks.checkMinimum(ctx, len(c.Nodes))
 			// Nodes of both versions lead, and hand over.
 			for range c.Nodes {
 				moveLeader(ctx, t, c, clients)
@@ -131,7 +123,7 @@ func upgradeNodeByNode(t *testing.T, before string) {
 	}
 	busy(ctx, t, report)
 	locks.check(ctx, len(c.Nodes))
-	locks.checkMinimum(ctx, len(c.Nodes), true)
+	locks.checkMinimum(ctx, len(c.Nodes))
 	locks.release(ctx)
 	if err := c.Join(ctx, clients[0], c.Later[0], false); err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -64,6 +65,28 @@ func TestOpen(t *testing.T) {
 			r.wantContents(ctx, t, c)
 			if !first {
 				r.passLock(ctx, t, c)
+			}
+		})
+	}
+}
+
+// A cluster of any release needs only a quorum, and can then remove its dead member.
+func TestOpenWithAMemberDown(t *testing.T) {
+	for _, name := range releases.Matching(t, "*-[35]nodes-*") {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			c := releases.Unpack(t, name)
+			r := startFrom(ctx, t, c, 1)
+			r.wantContents(ctx, t, c)
+			r.write(ctx, t, c)
+			dead := slices.IndexFunc(c.Members, func(m [2]string) bool { return m[0] == "n1" })
+			id, err := strconv.ParseUint(c.Members[dead][1], 10, 64)
+			check(t, err)
+			cluster := pb.NewClusterClient(r.clients[0].ActiveConnection())
+			if left := retried(ctx, t, cluster.MemberRemove, &pb.MemberRemoveRequest{ID: id}).Members; len(left) != len(c.Members)-1 {
+				t.Errorf("members after the removal: %v", left)
 			}
 		})
 	}

@@ -35,27 +35,33 @@ type running struct {
 	clients []*clientv3.Client
 }
 
-// start starts all nodes of a cluster. They listen on free ports, and dial those instead of the recorded ones.
+// start starts all nodes of a cluster.
 func start(ctx context.Context, t *testing.T, c *releases.Cluster) *running {
+	t.Helper()
+	return startFrom(ctx, t, c, 0)
+}
+
+// startFrom starts the nodes from an index on. They listen on free ports, and dial those instead of the recorded ones.
+func startFrom(ctx context.Context, t *testing.T, c *releases.Cluster, first int) *running {
 	t.Helper()
 	peers, err := freeport.Addrs(len(c.PeerURLs))
 	check(t, err)
 	redirect := func(url string) string { return "http://" + peers[slices.Index(c.PeerURLs, url)] }
-	options := make([]node.Options, len(peers))
-	for i := range options {
+	var options []node.Options
+	for i := first; i < len(peers); i++ {
 		cfg, err := config.Parse(append(c.Args(i),
 			"--listen-peer-urls", "http://"+peers[i], "--heartbeat-interval", "50", "--election-timeout", "500"), nil)
 		check(t, err)
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		check(t, err)
-		options[i] = node.Options{
+		options = append(options, node.Options{
 			Config: cfg, Listeners: []net.Listener{l}, RedirectPeers: redirect, Stop: ctx.Done(),
 			Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With(slog.String("name", cfg.Name)),
-		}
+		})
 	}
-	r := &running{nodes: make([]*node.Node, len(peers))}
+	r := &running{nodes: make([]*node.Node, len(options))}
 	t.Cleanup(func() { r.stop(t) })
-	errs := make([]error, len(peers))
+	errs := make([]error, len(options))
 	var starting sync.WaitGroup
 	for i, o := range options {
 		starting.Go(func() {

@@ -1,0 +1,202 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"crypto/sha256"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/latchkey-db/latchkey/e2e/faults"
+	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/system"
+)
+
+const tooOld = "a rolling upgrade needs a finalized cluster of release 1.2"
+
+// oldCluster is a cluster that an earlier release has created. Its nodes can restart with any binary.
+type oldCluster struct {
+	*faults.Cluster
+
+	t   *testing.T
+	ctx context.Context
+	dir string
+	// old and now are the binaries of the release and of this build.
+	old, now string
+}
+
+func startOldCluster(t *testing.T, r release, args ...string) *oldCluster {
+	t.Helper()
+	c := &oldCluster{t: t, dir: t.TempDir(), old: r.server(t)}
+	t.Parallel()
+	var err error
+	c.now, err = harness.Server()
+	succeed(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	t.Cleanup(cancel)
+	c.ctx = ctx
+	c.Cluster, err = faults.New(faults.Options{
+		Binary: filepath.Join(c.dir, "program"), Nodes: 3, Later: 1, Dir: c.dir,
+		Args: append(args, "--initial-splits=m", "--initial-cluster-token=secret"),
+	})
+	succeed(t, err)
+	t.Cleanup(func() {
+		succeed(t, c.Close())
+		for _, n := range slices.Concat(c.Nodes, c.Later) {
+			if t.Failed() {
+				t.Logf("log of %s:\n%s", n.Name, n.Log())
+			}
+		}
+	})
+	c.launch(c.old, c.Nodes...)
+	succeed(t, c.AwaitHealthy(ctx))
+	c.put(c.Nodes[0], "first")
+	return c
+}
+
+// launch restarts nodes with a binary.
+func (c *oldCluster) launch(binary string, nodes ...*faults.Node) {
+	c.t.Helper()
+	program := filepath.Join(c.dir, "program")
+	succeed(c.t, os.RemoveAll(program))
+	succeed(c.t, os.Symlink(binary, program))
+	for _, n := range nodes {
+		succeed(c.t, n.Kill())
+		succeed(c.t, n.Launch())
+	}
+}
+
+// put writes to both shards through a node.
+func (c *oldCluster) put(n *faults.Node, value string) {
+	c.t.Helper()
+	client := harness.Dial(c.t, n.Client)
+	defer client.Close()
+	for _, key := range []string{"a", "z"} {
+		succeed(c.t, harness.UntilDone(c.ctx, func() error {
+			_, err := client.Put(c.ctx, key, value)
+			return err
+		}))
+	}
+}
+
+func (c *oldCluster) wantExit(n *faults.Node, message string) {
+	c.t.Helper()
+	if ended, how := n.Ended(time.Minute); !ended || how == nil || !strings.Contains(n.Log(), message) {
+		c.t.Fatalf("%s: ended %v, %v; want an exit with %q", n.Name, ended, how, message)
+	}
+}
+
+func (c *oldCluster) awaitVersion(want float64, nodes ...*faults.Node) {
+	c.t.Helper()
+	for _, n := range nodes {
+		succeed(c.t, n.AwaitHealthy(c.ctx))
+		for version(c.ctx, c.t, n) != want {
+			c.put(n, "waiting")
+		}
+	}
+}
+
+// logSums hashes a stopped node's identity and Raft logs.
+func (c *oldCluster) logSums(n *faults.Node) map[string][sha256.Size]byte {
+	c.t.Helper()
+	sums, dir := make(map[string][sha256.Size]byte), os.DirFS(filepath.Join(c.dir, n.Name))
+	for _, root := range []string{"node.json", "raft"} {
+		succeed(c.t, fs.WalkDir(dir, root, func(name string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			content, err := fs.ReadFile(dir, name)
+			sums[name] = sha256.Sum256(content)
+			return err
+		}))
+	}
+	return sums
+}
+
+// A node of this build leaves a running cluster of an older release alone, and can return to that release.
+func TestRollingUpgradeOfAnOlderClusterIsRefused(t *testing.T) {
+	for _, r := range testenv.Sized([]release{tooOldRelease}, []release{secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}) {
+		t.Run(r.String(), func(t *testing.T) {
+			c := startOldCluster(t, r)
+			n := c.Nodes[0]
+			succeed(t, n.Kill())
+			c.put(c.Nodes[1], "without n1")
+			before := c.logSums(n)
+			c.launch(c.now, n)
+			c.wantExit(n, tooOld)
+			if !maps.Equal(before, c.logSums(n)) {
+				t.Error("the node has changed its identity or its Raft logs")
+			}
+			c.launch(c.old, n)
+			succeed(t, c.AwaitHealthy(c.ctx))
+			c.put(n, "back")
+		})
+	}
+}
+
+func TestEmptyNodeDoesNotJoinAnOlderCluster(t *testing.T) {
+	c := startOldCluster(t, tooOldRelease, "--initial-cluster-state=auto")
+	empty := c.Later[0]
+	var members []string
+	for _, n := range slices.Concat(c.Nodes, c.Later) {
+		members = append(members, n.Name+"="+n.Peer())
+	}
+	empty.AddFlags("--initial-cluster", strings.Join(members, ","))
+	c.launch(c.now, empty)
+	c.wantExit(empty, tooOld)
+	client := harness.Dial(t, c.Nodes[0].Client)
+	defer client.Close()
+	if list, err := client.MemberList(c.ctx); err != nil || len(list.Members) != len(c.Nodes) {
+		t.Errorf("members: %v, %v", list, err)
+	}
+}
+
+// The members run the latest release, but a dead member has kept the cluster version down.
+func TestRollingUpgradeOfAnUnfinishedUpgradeIsRefused(t *testing.T) {
+	latest := latestRelease.server(t)
+	c := startOldCluster(t, tooOldRelease)
+	succeed(t, c.Close())
+	c.launch(latest, c.Nodes[:2]...)
+	c.put(c.Nodes[1], "latest")
+	c.launch(c.now, c.Nodes[0])
+	c.wantExit(c.Nodes[0], tooOld)
+	c.launch(latest, c.Nodes...)
+	c.awaitVersion(latestVersion, c.Nodes...)
+}
+
+func TestFullStopWithADeadMember(t *testing.T) {
+	c := startOldCluster(t, tooOldRelease)
+	locks := &heldLocks{t: t}
+	for _, n := range c.Nodes[:2] {
+		client := harness.Dial(t, n.Client)
+		defer client.Close()
+		locks.clients = append(locks.clients, client)
+	}
+	locks.check(c.ctx, len(locks.clients))
+	succeed(t, c.Close())
+	alive, dead := c.Nodes[:2], c.Nodes[2]
+
+	alive[0].AddFlags("--hold-cluster-version")
+	c.launch(c.now, alive...)
+	c.wantExit(alive[0], "member n1 has --hold-cluster-version")
+	alive[0].AddFlags("--hold-cluster-version=false")
+	succeed(t, c.Close())
+
+	c.launch(c.now, alive...)
+	c.awaitVersion(system.OldestVersion, alive...)
+	locks.check(c.ctx, len(locks.clients))
+	c.launch(c.old, dead)
+	c.wantExit(dead, "written by a newer version of Latchkey")
+	c.put(alive[0], "undisturbed")
+	c.launch(c.now, dead)
+	c.awaitVersion(system.Version, c.Nodes...)
+	locks.release(c.ctx)
+}
