@@ -17,8 +17,7 @@ var ErrAborted = errors.New("shard: the transaction is aborted")
 //
 //   - A Prepare applies before the transaction's revision is requested, and Promise treats it as a write of its keys.
 //     So a state that has reached or resolved that revision has either the key locks or the changes. A Prepare carries
-//     only a lower bound for the revision (raft.Proposal.Announces). Until all nodes support that, it takes a revision
-//     like a write.
+//     only a lower bound for the revision (raft.Proposal.Announces). In old logs, kindPrepare has a revision like a write.
 //   - Apply enforces key locks. It rejects a conflicting command, even one that got its revision before the Prepare.
 //   - Of a decision and an abort, the first to apply on the primary wins: the decision needs the locks that the abort
 //     releases.
