@@ -16,7 +16,7 @@ const (
 )
 
 // ErrOutdated is returned for every change except RaiseVersion while the cluster version is below OldestVersion.
-var ErrOutdated = errors.New("system: the cluster version is too low for this binary")
+var ErrOutdated = errors.New("the cluster version is too low for this binary")
 
 // raiseCommand raises the cluster version without the announcements of all members.
 type raiseCommand struct {

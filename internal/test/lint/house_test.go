@@ -250,6 +250,7 @@ var forOperators = map[string]string{
 	"placement/control": "*",
 	"system/planner":    "ErrUnsafe",
 	"node/bootstrap":    "ErrRefused",
+	"node/member":       "ErrOldCluster",
 	"internal/datadir":  "*", "node": "*", "node/ports": "ErrListen", "node/startup": "ErrRepairAlone", "node/verify": "ErrCorrupt", "internal/raft/raftlog": "ErrDamaged", "internal/raft/walcheck": "ErrDamaged", "internal/raft": "ErrDisagree ErrBadFile",
 	"internal/base/keys": "ErrNewer", "system": "Err[SINFOVBC]* ErrMoving ErrTooFewNodes", "internal/peer": "ErrRemoved", "internal/format/backup": "*",
 	"backup/recovery": "*", "backup/restore": "ErrLost", "internal/format/shardmap": "*",
