@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/api/lockhttp"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // anyone is the wildcard in a list of origins or hosts.
@@ -25,9 +25,9 @@ type access struct {
 	hosts []string
 	// origins lists the allowed origins. An empty list allows only same-origin API requests.
 	origins []string
-	// users is nil unless the common names of client certificates identify users.
-	users contract.Users
-	next  http.Handler
+	// gate is nil unless the common names of client certificates identify users.
+	gate *keyspace.Gate
+	next http.Handler
 }
 
 // ServeHTTP rejects a request or passes it to the next handler.
@@ -90,10 +90,10 @@ func isAPI(r *http.Request) bool {
 // namesUser reports whether an API request has a client certificate that identifies a user. The JSON gateway cannot
 // pass that identity on.
 func (a *access) namesUser(r *http.Request) (bool, error) {
-	if a.users == nil || r.TLS == nil || !isAPI(r) {
+	if a.gate == nil || r.TLS == nil || !isAPI(r) {
 		return false, nil
 	}
-	users, err := a.users.Users(r.Context())
+	users, err := a.gate.Users(r.Context())
 	if err != nil || !users.Enabled {
 		return false, err
 	}

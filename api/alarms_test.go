@@ -30,9 +30,9 @@ type staleNode struct {
 func startStale(t *testing.T, quota int64) (*running, *staleNode) {
 	t.Helper()
 	l := new(staleNode)
-	return start(t, func(c *Config) {
-		l.node, _ = c.Cluster.(*node)
-		c.Cluster, c.Maintenance, c.QuotaBytes = l, l, quota
+	return start(t, func(c *setup) {
+		l.node = c.node
+		c.Cluster, c.Alarms, c.Storage, c.QuotaBytes = l, l, l, quota
 	}), l
 }
 

@@ -4,68 +4,34 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/api/validate"
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
-// authService is etcd's Auth service over Users.
+// authService is etcd's Auth service.
 type authService struct {
 	pb.UnsafeAuthServer
 
-	users   contract.Users
-	tokens  auth.Tokens
-	gate    *gate
-	headers headers
-	rules   *validate.Rules
+	gate    *keyspace.Gate
+	headers keyspace.Headers
 	// cost is the bcrypt cost.
 	cost      int
 	passwords *passwordWork
 	log       *slog.Logger
-	times     requestTimes
 }
 
 var _ pb.AuthServer = (*authService)(nil)
 
-// change proposes a change of users or roles. The system shard checks the caller's permissions at apply.
+// change makes a change of users or roles, and returns the header of its response.
 func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*pb.ResponseHeader, error) {
-	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (*pb.ResponseHeader, error) {
-		id := auth.From(ctx)
-		r.Header = nil
-		if err := s.rules.EntrySize(id, r); err != nil {
-			return nil, err
-		}
-		r.Header = &pb.RequestHeader{Username: id.User, AuthRevision: id.Revision}
-		began := time.Now()
-		err := s.users.ChangeUsers(ctx, r)
-		s.times.since(began, changeOf(r), err)
-		if err != nil {
-			return nil, err
-		}
-		return s.headers.current(), nil
-	})
-}
-
-// read builds a response from the auth state after a read barrier. r is used only to check the request's size.
-func read[Response any](
-	ctx context.Context, s *authService, r *pb.InternalRaftRequest, respond func(*auth.State, auth.Identity) (Response, error),
-) (Response, error) {
-	return checked(ctx, s.gate, needNothing, func(ctx context.Context) (none Response, err error) {
-		id := auth.From(ctx)
-		if err := s.rules.EntrySize(id, r); err != nil {
-			return none, err
-		}
-		users, err := s.users.ConfirmUsers(ctx)
-		if err != nil {
-			return none, err
-		}
-		return respond(users, id)
-	})
+	if err := s.gate.ChangeUsers(ctx, r); err != nil {
+		return nil, err
+	}
+	return s.headers.Current(), nil
 }
 
 // AuthEnable enables authentication.
@@ -88,41 +54,26 @@ func (s *authService) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest)
 
 // AuthStatus reports whether authentication is enabled. It needs no permission.
 func (s *authService) AuthStatus(ctx context.Context, r *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	return read(ctx, s, &pb.InternalRaftRequest{AuthStatus: r},
+	return keyspace.ReadUsers(ctx, s.gate, &pb.InternalRaftRequest{AuthStatus: r},
 		func(users *auth.State, _ auth.Identity) (*pb.AuthStatusResponse, error) {
 			return &pb.AuthStatusResponse{
-				Header: s.headers.current(), Enabled: users.Enabled, AuthRevision: users.Revision,
+				Header: s.headers.Current(), Enabled: users.Enabled, AuthRevision: users.Revision,
 			}, nil
 		})
 }
 
-// Authenticate issues a token for a password. It starts over if the auth state changes before the token is issued.
+// Authenticate issues a token for a password.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	for {
-		users, err := s.users.ConfirmUsers(ctx)
-		if err != nil {
-			return nil, apierr.Status(err)
-		}
-		revision, err := s.passwords.verify(ctx, users, r.GetName(), r.GetPassword())
-		if err != nil {
-			if errors.Is(err, auth.ErrFailed) || errors.Is(err, auth.ErrNoPasswordUser) {
-				s.log.LogAttrs(ctx, slog.LevelWarn, "authentication failed",
-					slog.String("user", r.GetName()), slog.Any("error", err))
-			}
-			return nil, apierr.Status(err)
-		}
-		token, err := s.tokens.Issue(ctx, r.GetName(), revision, s.timedLogin)
-		if err != nil {
-			return nil, apierr.Status(err)
-		}
-		now, err := s.users.Users(ctx)
-		if err != nil {
-			return nil, apierr.Status(err)
-		}
-		if now.Revision == revision {
-			return &pb.AuthenticateResponse{Header: s.headers.current(), Token: token}, nil
-		}
+	token, err := s.gate.Login(ctx, r.GetName(), func(users *auth.State) (uint64, error) {
+		return s.passwords.verify(ctx, users, r.GetName(), r.GetPassword())
+	})
+	if errors.Is(err, auth.ErrFailed) || errors.Is(err, auth.ErrNoPasswordUser) {
+		s.log.LogAttrs(ctx, slog.LevelWarn, "authentication failed", slog.String("user", r.GetName()), slog.Any("error", err))
 	}
+	if err != nil {
+		return nil, err
+	}
+	return &pb.AuthenticateResponse{Header: s.headers.Current(), Token: token}, nil
 }
 
 // hash returns the bcrypt hash of a password, after checking that the caller has the root role.
@@ -131,7 +82,7 @@ func (s *authService) hash(ctx context.Context, password string) (string, error)
 	if err := auth.CheckPassword(password); err != nil {
 		return "", apierr.Status(err)
 	}
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return "", err
 	}
 	var hash string
@@ -160,26 +111,26 @@ func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*p
 
 // UserGet returns the roles of a user.
 func (s *authService) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
-	return read(ctx, s, &pb.InternalRaftRequest{AuthUserGet: r},
+	return keyspace.ReadUsers(ctx, s.gate, &pb.InternalRaftRequest{AuthUserGet: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthUserGetResponse, error) {
 			resp, err := users.UserGet(id, r)
 			if err != nil {
 				return nil, err
 			}
-			resp.Header = s.headers.current()
+			resp.Header = s.headers.Current()
 			return resp, nil
 		})
 }
 
 // UserList lists the users.
 func (s *authService) UserList(ctx context.Context, r *pb.AuthUserListRequest) (*pb.AuthUserListResponse, error) {
-	return read(ctx, s, &pb.InternalRaftRequest{AuthUserList: r},
+	return keyspace.ReadUsers(ctx, s.gate, &pb.InternalRaftRequest{AuthUserList: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthUserListResponse, error) {
 			resp, err := users.UserList(id)
 			if err != nil {
 				return nil, err
 			}
-			resp.Header = s.headers.current()
+			resp.Header = s.headers.Current()
 			return resp, nil
 		})
 }
@@ -244,26 +195,26 @@ func (s *authService) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*p
 
 // RoleGet returns the permissions of a role.
 func (s *authService) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
-	return read(ctx, s, &pb.InternalRaftRequest{AuthRoleGet: r},
+	return keyspace.ReadUsers(ctx, s.gate, &pb.InternalRaftRequest{AuthRoleGet: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthRoleGetResponse, error) {
 			resp, err := users.RoleGet(id, r)
 			if err != nil {
 				return nil, err
 			}
-			resp.Header = s.headers.current()
+			resp.Header = s.headers.Current()
 			return resp, nil
 		})
 }
 
 // RoleList lists the roles.
 func (s *authService) RoleList(ctx context.Context, r *pb.AuthRoleListRequest) (*pb.AuthRoleListResponse, error) {
-	return read(ctx, s, &pb.InternalRaftRequest{AuthRoleList: r},
+	return keyspace.ReadUsers(ctx, s.gate, &pb.InternalRaftRequest{AuthRoleList: r},
 		func(users *auth.State, id auth.Identity) (*pb.AuthRoleListResponse, error) {
 			resp, err := users.RoleList(id)
 			if err != nil {
 				return nil, err
 			}
-			resp.Header = s.headers.current()
+			resp.Header = s.headers.Current()
 			return resp, nil
 		})
 }

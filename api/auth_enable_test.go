@@ -10,15 +10,13 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// knownUsers lets laggingUsers embed the interface and override its method of the same name.
-type knownUsers = Users
-
 // laggingUsers shows auth as disabled until it has caught up with the node below.
 type laggingUsers struct {
-	knownUsers
+	keyspace.Auth
 
 	// leaderless makes every confirmation fail, and learned ends the lag.
 	leaderless, learned atomic.Bool
@@ -29,12 +27,12 @@ type laggingUsers struct {
 func startLagging(t *testing.T) (*running, *laggingUsers) {
 	t.Helper()
 	lagging := new(laggingUsers)
-	return start(t, func(c *Config) { lagging.knownUsers, c.Users = c.Users, lagging }), lagging
+	return start(t, func(c *setup) { lagging.Auth, c.Auth = c.Auth, lagging }), lagging
 }
 
 func (l *laggingUsers) Users(ctx context.Context) (*auth.State, error) {
 	if l.learned.Load() {
-		return l.knownUsers.Users(ctx)
+		return l.Auth.Users(ctx)
 	}
 	return auth.New(), nil
 }
@@ -54,7 +52,7 @@ func (l *laggingUsers) ProveAuthDisabled(ctx context.Context, users *auth.State)
 	if l.leaderless.Load() {
 		return false, l.ProveUsers(ctx, users)
 	}
-	if newest, _ := l.knownUsers.Users(ctx); newest.Epoch > users.Epoch {
+	if newest, _ := l.Auth.Users(ctx); newest.Epoch > users.Epoch {
 		return false, router.ErrOutdated
 	}
 	return true, nil

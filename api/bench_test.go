@@ -12,8 +12,7 @@ import (
 // network.
 func BenchmarkHandler(b *testing.B) {
 	n := newNode(b)
-	h := headers{cluster: adaptCluster(n), revision: n.Revision}
-	kv := &kvService{store: adaptStore(n), headers: h, rules: testRules(), admit: &admission{cluster: adaptCluster(n), size: n.DBSize, quota: DefaultQuotaBytes}, gate: n.gate()}
+	kv := n.services(b).kv
 	ctx := context.Background()
 	put := &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 256)}
 	if _, err := kv.Put(ctx, put); err != nil {

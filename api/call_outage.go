@@ -13,17 +13,14 @@ import (
 
 // outage lists the shards without a leader. It only chooses the budget of a call, so it may be stale.
 type outage struct {
-	config *Config
+	routes Routes
 	system bool
 	shards []uint64
 }
 
 // checkLeaders refreshes the list of shards without a leader.
 func (l *limiter) checkLeaders() {
-	o := &outage{config: l.config, system: l.config.Backend.Cluster.Leader() == 0}
-	if c := l.config; c.Leaderless != nil && c.ShardsOfRange != nil && c.ShardOfLease != nil {
-		o.shards = c.Leaderless()
-	}
+	o := &outage{routes: l.config.Router, system: l.config.Cluster.Leader() == 0, shards: l.config.Router.Leaderless()}
 	if !o.system && len(o.shards) == 0 {
 		o = nil
 	}
@@ -91,7 +88,7 @@ func (o *outage) hasLeaseOf(req any) (has bool) {
 
 func (o *outage) has(shard uint64) bool { return slices.Contains(o.shards, shard) }
 
-func (o *outage) hasLease(id int64) bool { return id != 0 && o.has(o.config.ShardOfLease(id)) }
+func (o *outage) hasLease(id int64) bool { return id != 0 && o.has(o.routes.ShardOfLease(id)) }
 
 func (o *outage) hasLock(name string) bool { return name != "" && o.hasPrefix(name+"/") }
 
@@ -101,5 +98,5 @@ func (o *outage) hasPrefix(prefix string) bool {
 }
 
 func (o *outage) hasRange(key, end []byte) bool {
-	return !keys.FromRange(key, end).Empty() && slices.ContainsFunc(o.config.ShardsOfRange(key, end), o.has)
+	return !keys.FromRange(key, end).Empty() && slices.ContainsFunc(o.routes.ShardsOfRange(key, end), o.has)
 }

@@ -43,7 +43,7 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 		return c.unreadable(err)
 	}
 	size := int64(binary.BigEndian.Uint32(header[1:]))
-	if most := int64(c.l.config.MaxRequestBytes + messageOverhead); size > most {
+	if most := int64(c.l.config.maxMessage()); size > most {
 		return apierr.MessageTooLarge(size, most)
 	}
 	if err := c.reserveRequest(size); err != nil {

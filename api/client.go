@@ -5,30 +5,31 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/clientconn"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // clientOf returns the client that a call is charged to. It never waits, and it authorizes nothing.
-func (g *gate) clientOf(ctx context.Context, c *clientconn.Conn) budget.Client {
+func (l *limiter) clientOf(ctx context.Context, c *clientconn.Conn) budget.Client {
 	var client budget.Client
 	if c != nil {
 		client.Conn = c.Name()
 	}
-	if token, ok := tokenOf(ctx); ok {
-		client.User = g.userOf(c, token)
-	} else if g.certificates {
-		client.User, _ = commonName(ctx)
+	if token, ok := keyspace.TokenOf(ctx); ok {
+		client.User = l.userOf(c, token)
+	} else {
+		client.User, _ = l.gate.CertificateUser(ctx)
 	}
 	return client
 }
 
 // userOf returns the user of a token, or "". The connection, if any, caches it to save a signature check.
-func (g *gate) userOf(c *clientconn.Conn, token string) string {
+func (l *limiter) userOf(c *clientconn.Conn, token string) string {
 	if user, ok := c.CachedUser(token); ok {
 		return user
 	}
-	id, ok := g.tokens.Identify(token, 0)
+	user, ok := l.gate.TokenUser(token)
 	if ok {
-		c.CacheUser(token, id.User)
+		c.CacheUser(token, user)
 	}
-	return id.User
+	return user
 }

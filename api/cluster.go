@@ -9,16 +9,16 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // clusterService is etcd's Cluster service.
 type clusterService struct {
 	pb.UnsafeClusterServer
 
-	cluster contract.Cluster
-	headers headers
-	gate    *gate
+	cluster Cluster
+	headers keyspace.Headers
+	gate    *keyspace.Gate
 }
 
 var _ pb.ClusterServer = (*clusterService)(nil)
@@ -32,10 +32,10 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 	if err != nil {
 		return nil, apierr.Status(err)
 	}
-	if err := s.gate.require(ctx, needUser); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedUser); err != nil {
 		return nil, err
 	}
-	return &pb.MemberListResponse{Header: s.headers.of(0), Members: members}, nil
+	return &pb.MemberListResponse{Header: s.headers.Of(0), Members: members}, nil
 }
 
 // MemberAdd adds a member, whose node the operator starts afterwards.
@@ -44,7 +44,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	if err != nil {
 		return nil, apierr.ErrMemberBadURLs
 	}
-	if err := s.gate.require(ctx, needRootToChange); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRootToChange); err != nil {
 		return nil, err
 	}
 	id, err := s.cluster.AddMember(ctx, urls.StringSlice(), r.GetIsLearner())
@@ -56,7 +56,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 		return nil, apierr.Status(err)
 	}
 	added := &pb.Member{ID: id, PeerURLs: redact.Strip(urls.StringSlice()), IsLearner: r.GetIsLearner()}
-	return &pb.MemberAddResponse{Header: s.headers.of(0), Member: added, Members: members}, nil
+	return &pb.MemberAddResponse{Header: s.headers.Of(0), Member: added, Members: members}, nil
 }
 
 // MemberRemove removes a member, if enough members remain for a quorum.
@@ -84,21 +84,21 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	header, members, err := s.change(ctx, func() error { return s.cluster.PromoteMember(ctx, r.GetID()) })
 	if err != nil {
-		return nil, apierr.OrNoLeader(s.cluster, err)
+		return nil, apierr.OrNoLeader(s.cluster.Leader(), err)
 	}
 	return &pb.MemberPromoteResponse{Header: header, Members: members}, nil
 }
 
 // change applies a membership change, which requires root, and returns this node's member list afterwards.
 func (s *clusterService) change(ctx context.Context, apply func() error) (*pb.ResponseHeader, []*pb.Member, error) {
-	if err := s.gate.require(ctx, needRootToChange); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRootToChange); err != nil {
 		return nil, nil, err
 	}
 	if err := apply(); err != nil {
 		return nil, nil, apierr.Status(err)
 	}
 	members, err := s.cluster.Members(ctx, false)
-	return s.headers.of(0), members, apierr.Status(err)
+	return s.headers.Of(0), members, apierr.Status(err)
 }
 
 func memberOf(members []*pb.Member, id uint64) *pb.Member {

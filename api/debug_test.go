@@ -20,7 +20,7 @@ func TestDebugPagesShowNoSecret(t *testing.T) {
 		"latchkey", "--name", "n1", "--initial-cluster-token", "xxxxx", "-initial-cluster-token=xxxxx", "--discovery-password=xxxxx",
 		"--auth-token", "xxxxx", "--initial-cluster=a=http://a:1,b=http://xxxxx@b:1", "--auth-token-ttl=5",
 	}
-	r := start(t, func(c *Config) { c.EnablePprof = true })
+	r := start(t, func(c *setup) { c.EnablePprof = true })
 	_, body, _ := call(t, r, http.MethodGet, "/debug/vars")
 	var vars struct {
 		Cmdline  []string

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -24,7 +25,7 @@ func (s *electionService) Campaign(
 	ctx context.Context, r *v3electionpb.CampaignRequest,
 ) (resp *v3electionpb.CampaignResponse, err error) {
 	err = s.etcdLocks.run(ctx, apierr.ErrCampaignLost, func(ctx context.Context) error {
-		won, err := s.etcdLocks.locks.Campaign(keepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
+		won, err := s.etcdLocks.locks.Campaign(keyspace.KeepLogin(ctx), r.GetName(), r.GetLease(), r.GetValue())
 		if err != nil {
 			return err
 		}
@@ -74,8 +75,8 @@ func (s *electionService) Leader(
 // Observe sends each leader and each value that it proclaims.
 func (s *electionService) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
 	return s.etcdLocks.run(stream.Context(), apierr.ErrCampaignLost, func(ctx context.Context) error {
-		return s.etcdLocks.locks.Observe(keepLogin(ctx), r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
-			return stream.Send(&v3electionpb.LeaderResponse{Header: s.etcdLocks.headers.of(rev), Kv: leader})
+		return s.etcdLocks.locks.Observe(keyspace.KeepLogin(ctx), r.GetName(), func(leader *mvccpb.KeyValue, rev int64) error {
+			return stream.Send(&v3electionpb.LeaderResponse{Header: s.etcdLocks.headers.Of(rev), Kv: leader})
 		})
 	})
 }

@@ -30,5 +30,5 @@ func TestErrorCodesOfRequests(t *testing.T) {
 	want(w, "405 method_not_allowed", "locks", `{}`)
 	want(w, "409 not_acquired", "locks/acquire", `{"lock_key":"l","lease_time_ms":10000}`)
 	want(w, "413 body_too_large", "sessions", strings.Repeat(" ", maxLocksBody)+"{}")
-	want(newWeb(t, start(t, func(c *Config) { c.AllowedHosts = []string{"other"} })), "421 host_not_allowed", "sessions", `{}`)
+	want(newWeb(t, start(t, func(c *setup) { c.AllowedHosts = []string{"other"} })), "421 host_not_allowed", "sessions", `{}`)
 }

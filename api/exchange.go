@@ -123,7 +123,7 @@ func (l *limiter) reserveBody(x *exchange, r *http.Request, maxBody int64) error
 		client.Conn = x.conn.Name()
 	}
 	if token := r.Header.Get("Authorization"); token != "" {
-		client.User = l.gate.userOf(x.conn, strings.TrimPrefix(token, "Bearer "))
+		client.User = l.userOf(x.conn, strings.TrimPrefix(token, "Bearer "))
 	}
 	requests := l.config.Budgets.Requests
 	g, err := requests.Acquire(budget.WithClient(ctx, client), bodyCopies*size)

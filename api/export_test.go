@@ -21,7 +21,7 @@ type Route struct {
 // Surface returns the names of the gRPC services of a server with a mounted service, and its HTTP routes.
 func Surface(t *testing.T, mounted mount.Service) (services []string, routes []Route) {
 	t.Helper()
-	s := start(t, func(c *Config) { c.Mounts = []mount.Service{mounted} }).server
+	s := start(t, func(c *setup) { c.Mounts = []mount.Service{mounted} }).server
 	again := &Server{config: s.config, gateway: s.gateway}
 	again.config.Metrics = prometheus.NewRegistry()
 	table, _, err := again.routes()

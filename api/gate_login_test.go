@@ -30,10 +30,9 @@ func TestKnownTokenIsCheckedAgainstTheStateOfItsLogin(t *testing.T) {
 			barriers++
 			n.users = newest
 		}
-		g := n.gate()
-		g.tokens = knownToken{id: id}
+		g := n.config(t, func(c *setup) { c.Tokens = knownToken{id: id} }).Keyspace.Gate
 		for range 2 {
-			users, _, err := g.identify(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", token)))
+			users, _, err := g.Identify(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", token)))
 			if err != nil || users != newest || barriers != 1 {
 				t.Errorf("%s: state %+v after %d read barriers, %v", token, users, barriers, err)
 			}

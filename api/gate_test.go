@@ -18,8 +18,10 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -56,7 +58,7 @@ func TestWhoCalls(t *testing.T) {
 	r := start(t, nil)
 	r.enableUsers(t)
 	token := r.token(t, "u")
-	g := &gate{users: adaptUsers(r.node), tokens: r.tokens, storedTokens: unstoredTokens{}, certificates: true, log: r.server.log}
+	g := r.config(t, func(c *setup) { c.CertificateUsers = true }).Keyspace.Gate
 	with := func(pairs ...string) context.Context {
 		return metadata.NewIncomingContext(t.Context(), metadata.Pairs(pairs...))
 	}
@@ -85,23 +87,23 @@ func TestWhoCalls(t *testing.T) {
 		{"first certificate", withCertificates(with(), nil, certificate("cn"), certificate("x")), cn, nil},
 		{"certificate without a name", withCertificates(with(), certificate("")), auth.Identity{Revision: u.Revision, Known: true}, nil},
 		{"no verified certificate", withCertificates(with()), nobody, nil},
-		{"certificate of the gateway", withCertificates(with(gatewayHeader, "x"), certificate("cn")), nobody, nil},
+		{"certificate of the gateway", withCertificates(with("grpcgateway-accept", "x"), certificate("cn")), nobody, nil},
 		{"token over certificate", withCertificates(with("token", token), certificate("cn")), u, nil},
 		{"bad token over certificate", withCertificates(with("token", "x"), certificate("cn")), nobody, auth.ErrInvalidToken},
 		{"connection without TLS", peer.NewContext(with(), &peer.Peer{}), nobody, nil},
 	} {
-		_, got, err := g.identify(tc.ctx)
+		_, got, err := g.Identify(tc.ctx)
 		if got != tc.want || !errors.Is(err, tc.err) {
 			t.Errorf("%s: %+v, %v", tc.name, got, err)
 		}
 	}
-	g.certificates = false
-	if _, got, err := g.identify(withCertificates(with(), certificate("cn"))); got != nobody || err != nil {
+	g = r.config(t).Keyspace.Gate
+	if _, got, err := g.Identify(withCertificates(with(), certificate("cn"))); got != nobody || err != nil {
 		t.Errorf("a certificate where none are asked for: %+v, %v", got, err)
 	}
 	// While auth is disabled, an invalid token is ignored.
 	r.set(func() { off := *r.users; off.Enabled = false; r.users = &off })
-	if _, got, err := g.identify(with("token", "x")); got != nobody || err != nil {
+	if _, got, err := g.Identify(with("token", "x")); got != nobody || err != nil {
 		t.Errorf("a bad token while nothing is checked: %+v, %v", got, err)
 	}
 }
@@ -125,16 +127,15 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 		{"old once", unsigned, []error{auth.ErrOldRevision}, 2, codes.OK},
 		{"old by its signature", signed, []error{auth.ErrOldRevision}, 1, codes.InvalidArgument},
 		{"denied", unsigned, []error{auth.ErrPermissionDenied}, 1, codes.PermissionDenied},
-		{"outdated for ever", unsigned, []error{router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, nil}, maxChecks, codes.InvalidArgument},
+		{"outdated for ever", unsigned, []error{router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, nil}, 4, codes.InvalidArgument},
 	} {
-		g := n.gate()
-		g.tokens = fixedTokens{Simple: n.tokens, id: tc.id}
-		n.users = &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}}
+		g := n.config(t, func(c *setup) { c.Tokens = fixedTokens{Simple: n.tokens, id: tc.id} }).Keyspace.Gate
+		n.set(func() { n.users = &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}} })
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", "x"))
 		calls := 0
-		_, err := checked(ctx, g, needNothing, func(ctx context.Context) (int, error) {
+		_, err := keyspace.ReadUsers(ctx, g, &pb.InternalRaftRequest{}, func(_ *auth.State, got auth.Identity) (int, error) {
 			calls++
-			if got := auth.From(ctx); got != tc.id {
+			if got != tc.id {
 				t.Errorf("%s: call %d is %+v's", tc.name, calls, got)
 			}
 			if calls > len(tc.errs) {
@@ -142,7 +143,7 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 			}
 			return 0, tc.errs[calls-1]
 		})
-		if calls != tc.calls || status.Code(err) != tc.code {
+		if calls != tc.calls || status.Code(apierr.Status(err)) != tc.code {
 			t.Errorf("%s: %d calls, %v", tc.name, calls, err)
 		}
 	}
@@ -184,7 +185,7 @@ func TestPasswordsAreHashedFirst(t *testing.T) {
 
 // A password is not hashed for those who may not set one.
 func TestNoHashForStrangers(t *testing.T) {
-	r := start(t, func(c *Config) { c.BcryptCost = auth.MaxCost })
+	r := start(t, func(c *setup) { c.BcryptCost = auth.MaxCost })
 	r.enableUsersByHash(t)
 	for _, ctx := range []context.Context{
 		t.Context(), metadata.AppendToOutgoingContext(t.Context(), "token", "x"),
@@ -279,8 +280,9 @@ func TestTokenOfALoginAtAnotherNode(t *testing.T) {
 		n.users = newest
 		n.tokens.Begin(token, "u")
 	}
+	g := n.config(t).Keyspace.Gate
 	identify := func(token string) (auth.Identity, error) {
-		_, id, err := n.gate().identify(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", token)))
+		_, id, err := g.Identify(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", token)))
 		return id, err
 	}
 	if id, err := identify(token); err != nil || id.User != "u" {

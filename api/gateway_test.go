@@ -136,7 +136,7 @@ func TestGatewayBase64(t *testing.T) {
 
 // TestGatewayErrors checks statuses and bodies of what is refused.
 func TestGatewayErrors(t *testing.T) {
-	w := newWeb(t, start(t, func(c *Config) { c.MaxRequestBytes = 1000 }))
+	w := newWeb(t, start(t, func(c *setup) { c.MaxRequestBytes = 1000 }))
 	w.want("/v3/kv/range", `{"key":"eA==","revision":9}`, 400,
 		`{"code":11,"message":"etcdserver: mvcc: required revision is a future revision"}`)
 	w.want("/v3/lease/revoke", `{"ID":9}`, 404, `{"code":5,"message":"etcdserver: requested lease not found"}`)
@@ -157,7 +157,7 @@ func TestGatewayErrors(t *testing.T) {
 }
 
 func TestGatewayDisabled(t *testing.T) {
-	w := newWeb(t, start(t, func(c *Config) { c.DisableGateway = true }))
+	w := newWeb(t, start(t, func(c *setup) { c.DisableGateway = true }))
 	if status, body := w.post("/v3/kv/range", `{"key":"eA=="}`); status != 404 || body != "404 page not found\n" {
 		t.Errorf("without the gateway: %d %q", status, body)
 	}
@@ -277,7 +277,7 @@ func TestGatewayBrokenBodies(t *testing.T) {
 // TestGatewayManyWatches checks that open watches hold up no other call, whatever
 // bound there is on the calls of a client's connection (11826, 14169).
 func TestGatewayManyWatches(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxConcurrentStreams = 50 })
+	r := start(t, func(c *setup) { c.MaxConcurrentStreams = 50 })
 	w := newWeb(t, r)
 	const n = 2000
 	ctx, cancel := context.WithCancel(t.Context())
@@ -372,7 +372,7 @@ func TestWebsocketBrokenMessage(t *testing.T) {
 }
 
 func TestAccess(t *testing.T) {
-	r := start(t, func(c *Config) {
+	r := start(t, func(c *setup) {
 		c.AllowedHosts, c.AllowedOrigins = []string{"good.example", "127.0.0.1"}, []string{"https://page.example"}
 	})
 	w := newWeb(t, r)
@@ -438,7 +438,7 @@ func TestForeignPages(t *testing.T) {
 		{[]string{"https://page.example"}, "https://page.example.evil", false},
 		{[]string{"https://page.example"}, "http://page.example", false},
 	} {
-		r := start(t, func(c *Config) { c.AllowedOrigins = tc.origins })
+		r := start(t, func(c *setup) { c.AllowedOrigins = tc.origins })
 		header := http.Header{}
 		switch tc.origin {
 		case "":
@@ -471,7 +471,7 @@ func TestForeignPages(t *testing.T) {
 // A message of a websocket is bounded like a body, however many frames it has, and is not
 // read further than that.
 func TestWebsocketMessagesAreBounded(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxRequestBytes = 1 << 10 })
+	r := start(t, func(c *setup) { c.MaxRequestBytes = 1 << 10 })
 	most := jsonPerByte * (1<<10 + messageOverhead)
 	for _, frames := range []int{1, 100} {
 		c, resp, err := websocket.DefaultDialer.DialContext(t.Context(), "ws://"+r.addr+"/v3/watch", nil)

@@ -15,18 +15,35 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
+// checkedNode is what the health checks examine: a running node or a starting one.
+type checkedNode interface {
+	ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error)
+	ReadOwn(ctx context.Context) error
+	OwnKey() []byte
+	AwaitCaughtUp(ctx context.Context) error
+	LeaseOutOfSpace(id int64) bool
+	Leader() uint64
+	Alarms() []*pb.AlarmMember
+	IsLearner() bool
+}
+
+// runningNode is the checkedNode of a Server.
+type runningNode struct {
+	*keyspace.Keyspace
+	Router
+	Cluster
+	Node
+}
+
 // healthChecks serves /health, /livez and /readyz.
 type healthChecks struct {
-	store   contract.Store
-	leases  contract.Leases
-	own     contract.Maintenance
-	cluster contract.Cluster
+	node    checkedNode
 	timeout time.Duration
 	log     *slog.Logger
 
@@ -47,15 +64,12 @@ type healthResponse struct {
 	Reason string `json:"reason"`
 }
 
-func newHealthChecks(c *Config) (*healthChecks, error) {
+func newHealthChecks(node checkedNode, c *Config) (*healthChecks, error) {
 	name := func(n, help string) prometheus.Opts {
 		return prometheus.Opts{Namespace: "etcd", Subsystem: "server", Name: n, Help: help}
 	}
 	h := &healthChecks{
-		store:   c.Backend.Store,
-		leases:  c.Backend.Leases,
-		own:     c.Backend.Maintenance,
-		cluster: c.Backend.Cluster,
+		node:    node,
 		timeout: c.RequestTimeout,
 		log:     c.Log,
 		success: prometheus.NewCounter(prometheus.CounterOpts(
@@ -94,12 +108,12 @@ func (h *healthChecks) checkCurrent(ctx context.Context) error {
 	if err := h.readLinearizable(ctx); err != nil {
 		return err
 	}
-	return h.own.AwaitCaughtUp(ctx)
+	return h.node.AwaitCaughtUp(ctx)
 }
 
 // checkLearner fails if this node is a learner.
 func (h *healthChecks) checkLearner(context.Context) error {
-	if h.cluster.IsLearner() {
+	if h.node.IsLearner() {
 		return errLearner
 	}
 	return nil
@@ -134,7 +148,7 @@ func (h *healthChecks) serveHealth(w http.ResponseWriter, r *http.Request) {
 
 // fault returns the reason why this node is unhealthy, or "".
 func (h *healthChecks) fault(ctx context.Context, excluded []string, serializable bool) string {
-	for _, a := range h.cluster.Alarms() {
+	for _, a := range h.node.Alarms() {
 		if slices.Contains(excluded, a.GetAlarm().String()) {
 			continue
 		}
@@ -144,10 +158,10 @@ func (h *healthChecks) fault(ctx context.Context, excluded []string, serializabl
 		return "ALARM " + a.GetAlarm().String()
 	}
 	// Monitors know rejected writes by the alarm's name.
-	if name := pb.AlarmType_NOSPACE.String(); h.leases.LeaseOutOfSpace(0) && !slices.Contains(excluded, name) {
+	if name := pb.AlarmType_NOSPACE.String(); h.node.LeaseOutOfSpace(0) && !slices.Contains(excluded, name) {
 		return "ALARM " + name
 	}
-	if !serializable && h.cluster.Leader() == 0 {
+	if !serializable && h.node.Leader() == 0 {
 		return "RAFT NO LEADER"
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
@@ -174,7 +188,7 @@ func (h *healthChecks) checkAlive(ctx context.Context) error {
 
 // readLocal reads this node's replicas without contacting another node.
 func (h *healthChecks) readLocal(ctx context.Context) error {
-	switch err := h.own.ReadOwn(ctx); {
+	switch err := h.node.ReadOwn(ctx); {
 	case errors.Is(err, mvcc.ErrReplaced):
 		return errLoadingSnapshot
 	case err != nil:
@@ -185,10 +199,10 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 
 // readLinearizable reads one key twice: first to test the oracle, and then to test that the key's shard has a quorum.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
-	ctx, req := auth.With(ctx, auth.Server), &pb.RangeRequest{Key: h.own.OwnKey(), KeysOnly: true, Limit: 1}
-	_, err := h.store.Read(ctx, contract.Query{Range: req})
+	req := &pb.RangeRequest{Key: h.node.OwnKey(), KeysOnly: true, Limit: 1}
+	_, err := h.node.ReadAsServer(ctx, contract.Query{Range: req})
 	if err == nil {
-		_, err = h.store.Read(ctx, contract.Query{Range: req, Consistency: contract.InShard})
+		_, err = h.node.ReadAsServer(ctx, contract.Query{Range: req, Consistency: contract.InShard})
 	}
 	if err != nil {
 		return errors.New(apierr.Text(apierr.Status(err)))
@@ -197,7 +211,7 @@ func (h *healthChecks) readLinearizable(ctx context.Context) error {
 }
 
 func (h *healthChecks) checkCorruption(context.Context) error {
-	if hasAlarm(h.cluster.Alarms(), pb.AlarmType_CORRUPT) {
+	if keyspace.HasAlarm(h.node.Alarms(), pb.AlarmType_CORRUPT) {
 		return fmt.Errorf("alarm activated: %s", pb.AlarmType_CORRUPT)
 	}
 	return nil

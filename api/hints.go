@@ -8,26 +8,18 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
-
-// Leaders looks up shard leaders, so that clients can send requests directly to them. The router implements it.
-// Its methods return node 0 if the leader is this node or is unknown.
-type Leaders interface {
-	// LeaderOfKey returns the node that leads key's shard, and that shard's range [start, end). An empty end means no upper bound.
-	LeaderOfKey(key []byte) (node uint64, start, end []byte)
-	LeaderOfLease(id int64) (node uint64)
-}
 
 // hints tells clients that ask for it which node leads the shard of their request.
 type hints struct {
-	// leaders is nil if the server sends no leader hints.
-	leaders Leaders
-	gate    *gate
+	routes Routes
+	gate   *keyspace.Gate
 }
 
 // addTrailer adds a hint to the trailer of a response if another node leads.
 func (h hints) addTrailer(ctx context.Context, req any) {
-	if h.leaders == nil || !leaderhint.Asked(ctx) {
+	if !leaderhint.Asked(ctx) {
 		return
 	}
 	if hint := h.of(ctx, req); hint.Leader != 0 {
@@ -38,17 +30,17 @@ func (h hints) addTrailer(ctx context.Context, req any) {
 func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 	key, lease := leaderhint.Subject(req)
 	if lease != 0 {
-		return leaderhint.Hint{Leader: h.leaders.LeaderOfLease(lease)}
+		return leaderhint.Hint{Leader: h.routes.LeaderOfLease(lease)}
 	}
 	if key == "" {
 		return leaderhint.Hint{}
 	}
-	node, start, end := h.leaders.LeaderOfKey([]byte(key))
+	node, start, end := h.routes.LeaderOfKey([]byte(key))
 	if node == 0 {
 		return leaderhint.Hint{}
 	}
 	hint := leaderhint.Hint{Leader: node}
-	if users, id, err := h.gate.identify(ctx); err == nil {
+	if users, id, err := h.gate.Identify(ctx); err == nil {
 		hint.Span = visible(users, id, []byte(key), keys.Span{Start: start, End: end})
 	}
 	return hint

@@ -10,10 +10,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
-type panickingLeaders struct{ Leaders }
-
 func TestPanicInALeaderHintFailsOnlyItsCall(t *testing.T) {
-	r := start(t, func(c *Config) { c.Leaders = panickingLeaders{} })
+	r := start(t, func(c *setup) { c.Routes.panics = true })
 	_, err := latchkeyv1.NewLocksClient(r.conn).Acquire(leaderhint.Ask(t.Context()), lockRequest)
 	diff(t, status.Code(apierr.ErrPanic), status.Code(err))
 }

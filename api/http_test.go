@@ -94,7 +94,7 @@ func TestHTTP(t *testing.T) {
 }
 
 func TestHTTPExtras(t *testing.T) {
-	r := start(t, func(c *Config) { c.EnablePprof, c.ExtensiveMetrics = true, true })
+	r := start(t, func(c *setup) { c.EnablePprof, c.ExtensiveMetrics = true, true })
 	r.put(t, "k", "v")
 	if status, _, _ := call(t, r, http.MethodGet, "/debug/pprof/goroutine?debug=1"); status != 200 {
 		t.Errorf("/debug/pprof: %d", status)
@@ -164,7 +164,7 @@ func TestHealthHTTP(t *testing.T) {
 
 // TestHealthTimeout checks that /health and the others bound their reads.
 func TestHealthTimeout(t *testing.T) {
-	r := start(t, func(c *Config) { c.RequestTimeout = 1 })
+	r := start(t, func(c *setup) { c.RequestTimeout = 1 })
 	r.set(func() { r.before = func(ctx context.Context) { <-ctx.Done() }; r.fail = context.DeadlineExceeded })
 	wantHTTP(t, r, "/health", 503, `{"health":"false","reason":"RANGE ERROR:context deadline exceeded"}`+"\n")
 	wantHTTP(t, r, "/readyz?exclude=linearizable_read", 200, "ok\n")

@@ -15,14 +15,13 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // interceptors are the steps that every call passes before its service.
 type interceptors struct {
 	limiter  *limiter
-	cluster  contract.Cluster
-	leases   contract.Leases
+	cluster  Cluster
+	routes   Routes
 	streams  *streams
 	metrics  *grpcMetrics
 	clients  *clientMetrics
@@ -41,14 +40,15 @@ func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServe
 	return resp, err
 }
 
-// serve admits and runs a unary call or a single call of a lock stream. The metrics and the logs see a panic as an error.
+// serve admits and runs a unary call or a single call of a lock stream. It converts the handler's error to a status,
+// which the metrics and the logs record. They see a panic as an error too.
 func (i *interceptors) serve(ctx context.Context, method string, req any, handler grpc.UnaryHandler) (resp any, err error) {
 	run := func() (err error) {
 		defer i.recoverTo(ctx, &err)
 		if err = i.admitCalls(ctx, req, 1); err == nil {
 			resp, err = callOf(ctx).serve(ctx, req, handler)
 		}
-		return err
+		return apierr.Status(err)
 	}
 	o := i.observe(method, 1)
 	if target, details, ok := audited(req); ok {
@@ -147,7 +147,7 @@ func (i *interceptors) admitStream(
 		return err
 	}
 	needsLeader, renews := requiresLeader(ss.Context()), info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
-	if needsLeader && i.cluster.Leader() == 0 && (!renews || !i.leases.KnowsDataLeader()) {
+	if needsLeader && i.cluster.Leader() == 0 && (!renews || !i.routes.KnowsDataLeader()) {
 		return apierr.ErrNoLeader
 	}
 	c, err := i.limiter.begin(ss.Context())
@@ -165,7 +165,7 @@ func (i *interceptors) admitStream(
 		return err
 	}
 	defer done()
-	return handler(srv, &openStream{ServerStream: ss, ctx: ctx})
+	return apierr.Status(handler(srv, &openStream{ServerStream: ss, ctx: ctx}))
 }
 
 // forLearner reports whether a learner serves a request. The rule is etcd's.

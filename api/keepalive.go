@@ -143,7 +143,7 @@ func (k *keepAlive) fail(err error) {
 
 // start queues a keepalive, and gives its shard another worker if the bounds allow that.
 func (k *keepAlive) start(ctx context.Context, id int64) {
-	r, ok := k.queue.add(k.service.shardOf(id), id)
+	r, ok := k.queue.add(k.service.routes.ShardOfLease(id), id)
 	switch {
 	case !ok:
 	case k.queue.claimIdle():
@@ -201,13 +201,13 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 // only one shard is unavailable: this node cannot know whether another one reaches that shard.
 func (k *keepAlive) renew(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
 	// The header predates the renewal, so the lease is known to have been alive at its revision.
-	header := k.service.headers.current()
-	resp, err := k.service.renew(ctx, r.id, admit)
+	header := k.service.keyspace.Headers.Current()
+	resp, err := k.service.keyspace.LeaseRenew(ctx, r.id, admit)
 	switch {
-	case err != nil && k.service.leases.KnowsDataLeader():
-		return err
+	case err != nil && k.service.routes.KnowsDataLeader():
+		return apierr.Status(err)
 	case err != nil:
-		return apierr.OrNoLeader(k.service.headers.cluster, err)
+		return apierr.OrNoLeader(k.service.cluster.Leader(), err)
 	case resp.TTL > 0 && resp.TTL <= shortTTL:
 		k.short.Store(true)
 	}

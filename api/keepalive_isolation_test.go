@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,10 +20,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // keysElsewhere has one shard own all leases. Their keys are on the shards of twoShards.
-type keysElsewhere struct{ contract.Leases }
+type keysElsewhere struct{ keyspace.Leases }
 
 func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if err := admit([]uint64{0, shardBySign(id)}); err != nil {
@@ -36,7 +36,7 @@ func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64, admit contract.
 func TestKeepAlivePassesLeasesWithKeysOnADeadShard(t *testing.T) {
 	const leases, repeats = 3 * maxKeepAliveWorkers, 2
 	s := &twoShards{outcomes: make(chan error)}
-	stream := keepAliveStream(t, start(t, func(c *Config) { s.Leases, c.Backend.Leases = c.Leases, keysElsewhere{adaptLeases(s)} }))
+	stream := keepAliveStream(t, start(t, func(c *setup) { s.Leases, c.Leases = c.Leases, keysElsewhere{s} }))
 	for i := range int64(leases * repeats) {
 		send(t, stream, -1-i%leases)
 	}
@@ -63,12 +63,11 @@ type ledShards struct {
 	isolated atomic.Bool
 }
 
-func (s *ledShards) KnowsDataLeader() bool { return !s.isolated.Load() }
-
 func TestKeepAliveRequiresOnlyADataLeader(t *testing.T) {
 	s := new(ledShards)
-	r := start(t, func(c *Config) {
-		s.Leases, c.Leases, c.ShardOfLease, c.ElectionTimeout = c.Leases, s, shardBySign, 200*time.Millisecond
+	r := start(t, func(c *setup) {
+		c.Routes.knowsDataLeader = func() bool { return !s.isolated.Load() }
+		s.Leases, c.Leases, c.Routes.ofLease, c.ElectionTimeout = c.Leases, s, shardBySign, 200*time.Millisecond
 	})
 	open := func() pb.Lease_LeaseKeepAliveClient {
 		stream, err := r.lease.LeaseKeepAlive(requireLeader(t.Context()))
@@ -105,7 +104,7 @@ func TestKeepAliveRequiresOnlyADataLeader(t *testing.T) {
 
 // shortLeases renews positive IDs and measures the longest pause between renewals. Negative IDs time out.
 type shortLeases struct {
-	Leases
+	keyspace.Leases
 
 	ttl     int64
 	timeout time.Duration
@@ -115,9 +114,7 @@ type shortLeases struct {
 	longest time.Duration
 }
 
-func (*shortLeases) KnowsDataLeader() bool { return true }
-
-func (s *shortLeases) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (s *shortLeases) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if id < 0 {
 		select {
 		case <-time.After(s.timeout):
@@ -179,8 +176,16 @@ func (e serverEnd) Context() context.Context { return e.ctx }
 type pipedLeases struct {
 	pb.LeaseClient
 
-	service  *leaseService
+	service  pb.LeaseServer
 	timeouts atomic.Int64
+}
+
+func (n *node) pipeLeases(t *testing.T, leases keyspace.Leases) *pipedLeases {
+	t.Helper()
+	return &pipedLeases{service: n.services(t, func(c *setup) {
+		c.Leases, c.Routes = leases, routes{ofLease: shardBySign, knowsDataLeader: func() bool { return true }}
+		c.Budgets.Keepalives = budget.NewKeepalives(maxKeepAliveWorkers)
+	}).lease}
 }
 
 func (p *pipedLeases) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
@@ -211,10 +216,7 @@ func TestShortLeasesSurviveOnAStreamWithADeadShard(t *testing.T) {
 		n.leader.Store(run.systemLeader)
 		synctest.Test(t, func(t *testing.T) {
 			s := &shortLeases{ttl: run.ttl, timeout: 7*time.Second - time.Millisecond, last: time.Now()}
-			remote := &pipedLeases{service: &leaseService{
-				leases: adaptLeases(s), headers: headers{cluster: adaptCluster(n), revision: n.Revision}, streams: newStreams(slog.Default()),
-				gate: &gate{users: adaptUsers(n)}, shardOfLease: shardBySign, election: time.Second, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
-			}}
+			remote := n.pipeLeases(t, s)
 			client := clientv3.NewLeaseFromLeaseClient(remote, clientv3.NewCtxClient(t.Context(), clientv3.WithZapLogger(zap.NewNop())), time.Hour)
 			defer client.Close()
 			for _, id := range []clientv3.LeaseID{1, -1} {
@@ -234,10 +236,7 @@ func TestUnsentResponsesPauseAKeepAliveStream(t *testing.T) {
 	n := newNode(t)
 	synctest.Test(t, func(t *testing.T) {
 		const keepalives = 100
-		remote := &pipedLeases{service: &leaseService{
-			leases: adaptLeases(&shortLeases{ttl: 10}), headers: headers{cluster: adaptCluster(n), revision: n.Revision}, streams: newStreams(slog.Default()),
-			gate: &gate{users: adaptUsers(n)}, keepalives: budget.NewKeepalives(maxKeepAliveWorkers),
-		}}
+		remote := n.pipeLeases(t, &shortLeases{ttl: 10})
 		stream, err := remote.LeaseKeepAlive(t.Context())
 		check(t, err)
 		for range keepalives {

@@ -27,10 +27,10 @@ func (k *keepAlive) awaitLeaderLoss(ctx context.Context) error {
 	// missed counts the checks without a system leader. It starts at the limit, so that a new stream gets no grace period.
 	for missed := maxMissed; ; missed++ {
 		switch {
-		case s.headers.cluster.Leader() != 0:
+		case s.cluster.Leader() != 0:
 			missed = 0
 		case missed < maxMissed:
-		case !s.leases.KnowsDataLeader():
+		case !s.routes.KnowsDataLeader():
 			return apierr.ErrNoLeader
 		case missed > maxMissed && k.queue.stalled():
 			// Using > rather than >= skips this case at a new stream's first check, so the stream lasts at least two ticks.

@@ -9,12 +9,14 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // twoShards puts positive lease IDs on a healthy shard, and negative ones on a shard that the test controls.
 type twoShards struct {
-	Leases
+	keyspace.Leases
 
 	// outcomes provides the result of each renewal on the second shard. Closing it repairs that shard.
 	outcomes chan error
@@ -28,7 +30,7 @@ func shardBySign(id int64) uint64 {
 	return 1
 }
 
-func (s *twoShards) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (s *twoShards) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	s.renewals.Add(1)
 	if id < 0 {
 		select {
@@ -40,14 +42,14 @@ func (s *twoShards) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliv
 			return nil, ctx.Err()
 		}
 	}
-	return s.Leases.LeaseRenew(ctx, id)
+	return s.Leases.LeaseRenew(ctx, id, nil)
 }
 
 func startTwoShards(t *testing.T) (*twoShards, pb.Lease_LeaseKeepAliveClient) {
 	t.Helper()
 	s := &twoShards{outcomes: make(chan error)}
-	r := start(t, func(c *Config) {
-		s.Leases, c.Leases, c.ShardOfLease = c.Leases, s, shardBySign
+	r := start(t, func(c *setup) {
+		s.Leases, c.Leases, c.Routes.ofLease = c.Leases, s, shardBySign
 	})
 	return s, keepAliveStream(t, r)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 func TestKVHeaders(t *testing.T) {
@@ -58,10 +59,10 @@ func TestKVRefusals(t *testing.T) {
 	_, err = r.kv.Txn(ctx, &pb.TxnRequest{Success: ops(opPut("a"), opPut("a"))})
 	wantStatus(t, err, codes.InvalidArgument, "etcdserver: duplicate key given in txn request")
 
-	big := make([]byte, DefaultMaxRequestBytes)
+	big := make([]byte, keyspace.DefaultMaxRequestBytes)
 	_, err = r.kv.Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: big})
 	wantStatus(t, err, codes.InvalidArgument, "etcdserver: request is too large")
-	big = make([]byte, DefaultMaxRequestBytes+messageOverhead)
+	big = make([]byte, keyspace.DefaultMaxRequestBytes+messageOverhead)
 	_, err = r.kv.Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: big})
 	wantStatus(t, err, codes.ResourceExhausted, "grpc: received message larger than max (2097160 vs. 2097152)")
 	if n := r.calls.Load(); n != 0 {
@@ -74,10 +75,8 @@ func TestEndedContext(t *testing.T) {
 	n := newNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	ru, admit := testRules(), &admission{cluster: adaptCluster(n), size: n.DBSize, quota: DefaultQuotaBytes}
-	h := headers{cluster: adaptCluster(n), revision: n.Revision}
-	kv := &kvService{store: adaptStore(n), headers: h, rules: ru, admit: admit, gate: n.gate()}
-	le := &leaseService{leases: adaptLeases(n), headers: h, rules: ru, admit: admit, gate: n.gate()}
+	all := n.services(t)
+	kv, le := all.kv, all.lease
 	key := []byte("k")
 	for name, call := range map[string]func() error{
 		"Range":       func() error { _, err := kv.Range(ctx, &pb.RangeRequest{Key: key}); return err },
@@ -120,7 +119,7 @@ func TestUnknownOutcome(t *testing.T) {
 }
 
 func TestRangeStream(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxRequestBytes = 2000 })
+	r := start(t, func(c *setup) { c.MaxRequestBytes = 2000 })
 	for i := range 25 {
 		r.put(t, strings.Repeat("k", i+1), strings.Repeat("v", 200))
 	}
@@ -154,7 +153,7 @@ func TestRangeStream(t *testing.T) {
 // TestSizeLimitPasses checks that a transaction that only reads is never too large,
 // and one that writes is.
 func TestSizeLimitPasses(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxRequestBytes = 100 })
+	r := start(t, func(c *setup) { c.MaxRequestBytes = 100 })
 	read := &pb.TxnRequest{Success: ops(opGet(strings.Repeat("k", 200)))}
 	if _, err := r.kv.Txn(t.Context(), read); err != nil {
 		t.Errorf("read: %v", err)

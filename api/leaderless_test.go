@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // etcd forwards three calls to its leader, and says "no leader" if their time ends without one.
@@ -44,16 +45,16 @@ func TestCallsThatWaitForALeader(t *testing.T) {
 }
 
 // The lock API's timeouts name the shards without a leader, so its calls on leases keep the timeout.
-func TestLockStoreKeepsItsTimeouts(t *testing.T) {
+func TestKeyspaceKeepsItsTimeouts(t *testing.T) {
 	n := newNode(t)
 	n.fail = raft.ErrTimeout
 	n.leader.Store(0)
-	store := lockStore{lease: &leaseService{leases: adaptLeases(n), headers: headers{cluster: adaptCluster(n)}, gate: &gate{users: adaptUsers(n)}}}
+	store := n.config(t).Keyspace
 	for _, err := range []error{
-		failure(store.LeaseRenew(t.Context(), 1)),
+		failure(store.LeaseRenew(t.Context(), 1, nil)),
 		failure(store.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1})),
 	} {
-		if !store.Transient(err) {
+		if !keyspace.Transient(err) {
 			t.Errorf("%v is not transient", err)
 		}
 	}

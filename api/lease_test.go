@@ -60,8 +60,8 @@ func TestLease(t *testing.T) {
 // TestShortestLease checks that the floor follows the election timeout.
 func TestShortestLease(t *testing.T) {
 	for timeout, want := range map[int64]int64{1000: 2, 100: 1, 2000: 3, 1334: 3} {
-		c := Config{ElectionTimeout: time.Duration(timeout) * time.Millisecond}
-		if got := c.shortestLease(); got != want {
+		c := newNode(t).config(t, func(c *setup) { c.ElectionTimeout = time.Duration(timeout) * time.Millisecond })
+		if got := c.Keyspace.MinTTL(); got != want {
 			t.Errorf("election timeout %d ms: got %d s, want %d s", timeout, got, want)
 		}
 	}

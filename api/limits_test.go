@@ -17,7 +17,7 @@ import (
 // TestMaxConcurrentStreams checks that the bound holds for each connection by
 // itself.
 func TestMaxConcurrentStreams(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxConcurrentStreams = 2 })
+	r := start(t, func(c *setup) { c.MaxConcurrentStreams = 2 })
 	first, second := openWatch(t, r), openWatch(t, r)
 	for _, w := range []*watcher{first, second} {
 		w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
@@ -37,7 +37,7 @@ func TestMaxConcurrentStreams(t *testing.T) {
 
 // TestTooManyPings checks that a client that pings too often is disconnected.
 func TestTooManyPings(t *testing.T) {
-	r := start(t, func(c *Config) { c.PingMinTime = time.Hour })
+	r := start(t, func(c *setup) { c.PingMinTime = time.Hour })
 	c, err := net.Dial("tcp", r.addr)
 	check(t, err)
 	defer c.Close()

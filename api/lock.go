@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -34,7 +35,7 @@ var _ v3lockpb.LockServer = (*lockService)(nil)
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
 	err = s.etcdLocks.run(ctx, apierr.ErrLockLost, func(waiting context.Context) error {
 		began := time.Now()
-		held, err := s.etcdLocks.locks.Lock(keepLogin(waiting), r.GetName(), r.GetLease())
+		held, err := s.etcdLocks.locks.Lock(keyspace.KeepLogin(waiting), r.GetName(), r.GetLease())
 		s.measureLock(waiting, began, held.Place, err)
 		if err != nil {
 			return err
@@ -65,7 +66,7 @@ func (s *lockService) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (re
 type etcdLocks struct {
 	locks   *lock.Service
 	streams *streams
-	headers headers
+	headers keyspace.Headers
 }
 
 // run runs a call that may block indefinitely, and registers it so that Stop cancels it. It returns lost if the

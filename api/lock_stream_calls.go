@@ -83,7 +83,7 @@ func keyOfCall(c *latchkeyv1.Call) []byte {
 
 // addHint adds the shard's leader to the result of a successful call, if the client has asked for leader hints.
 func (p *streamPeer) addHint(ctx context.Context, c *callmux.Call, req any) {
-	if p.wantsHints && p.steps.hints.leaders != nil {
+	if p.wantsHints {
 		c.Result.Leader = p.steps.hints.of(ctx, req).Message()
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -20,7 +21,7 @@ import (
 type groupStart struct {
 	peer        *streamPeer
 	observation observation
-	login       keptLogin
+	login       keyspace.KeptLogin
 }
 
 // groupedCall is one call of a callGroup. A session renewal writes nothing, and uses the write field only to store its outcome.
@@ -77,7 +78,7 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-func (c *groupedCall) declined() bool { return declined(c.write.Err) != "" }
+func (c *groupedCall) declined() bool { return keyspace.Declined(c.write.Err) != "" }
 
 // recordOutcome processes the outcome of the first write, and reports whether resume will return without blocking.
 func (c *groupedCall) recordOutcome() bool {
@@ -85,8 +86,8 @@ func (c *groupedCall) recordOutcome() bool {
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
 		c.write.Result, c.write.Err = nil, contract.ForRead // the release used a stale entry: decline it, so that it is retried
 	}
-	c.peer.paths.count(declined(c.write.Err), 1)
-	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, apierr.Status(c.write.Err)))
+	c.peer.paths.count(keyspace.Declined(c.write.Err), 1)
+	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, c.write.Err))
 }
 
 // resume completes a call after the group's batch. If the call's write was declined, resume retries it outside
@@ -107,7 +108,7 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 		if c.declined() {
 			return locks.Release(ctx, r)
 		}
-		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, apierr.Status(c.write.Err))
+		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, c.write.Err)
 	case *latchkeyv1.RenewSessionRequest:
 		if c.declined() {
 			return locks.RenewSession(ctx, r)
@@ -117,11 +118,12 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 			return c.peer.kv.Txn(ctx, r)
 		}
 	}
-	return c.write.Result, apierr.Status(c.write.Err)
+	return c.write.Result, c.write.Err
 }
 
-// end records the end of the call and fills in its result. It returns err.
+// end records the end of the call and fills in its result. It returns the status of err.
 func (c *groupedCall) end(ctx context.Context, resp any, err error) error {
+	err = apierr.Status(err)
 	if c.endSpan != nil {
 		c.endSpan(err)
 	}

@@ -21,12 +21,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/router"
 )
 
 // batchingStore runs the batches of sessions' exclusive locks as transactions. The first byte of a key is its shard.
 type batchingStore struct {
-	contract.Store
+	keyspace.Store
 
 	// mu protects sizes and hook, and makes a batch atomic.
 	mu    sync.Mutex
@@ -173,7 +175,7 @@ func TestCancellationInAGroup(t *testing.T) {
 		first := s.acquireAll("s1", "s2")
 		check(l.t, s.Send(&latchkeyv1.CallBatch{Cancel: []uint64{first, first}}))
 		l.wantEntries(2) // the cleanup waits for the outcome
-		time.Sleep(2 * contract.MaxDeparture)
+		time.Sleep(2 * lock.MaxDeparture)
 		release()
 		diff(l.t, codes.Canceled, status.Code(s.errorOf(first)))
 		held := s.entry(first + 1)
@@ -188,7 +190,7 @@ func TestCancellationInAGroup(t *testing.T) {
 }
 
 func TestBrokenStreamWithdrawsAGroup(t *testing.T) {
-	for _, wait := range []time.Duration{0, 2 * contract.MaxDeparture} {
+	for _, wait := range []time.Duration{0, 2 * lock.MaxDeparture} {
 		withLimits(t, budget.Limits{}, func(l *limited) {
 			s, release := openRawStream(l.t, l.dial()), l.batches.hold()
 			s.acquireAll("s1", "s1", "s2")
@@ -233,15 +235,15 @@ func TestRejectedCallDoesNotWaitForItsGroup(t *testing.T) {
 
 func TestGroupCountsAgainstTheQuotaAsAWhole(t *testing.T) {
 	store := new(batchingStore)
-	s := &Server{config: start(t, func(c *Config) { store.Store, c.Backend.Store = adaptStore(c.Store), store }).server.config}
-	kv := s.services().kv
-	defer s.locks.Close()
+	const keyOverhead = 256
+	k := newNode(t).config(t, func(c *setup) {
+		store.Store, c.Store, c.QuotaBytes = c.Store, store, c.Storage.DBSize()+3*keyOverhead
+	}).Keyspace
 	b := contract.Batch{Mode: contract.Grouped, Waiting: func() {}}
 	for _, key := range [][]byte{[]byte("a/1"), []byte("b/1"), []byte("c/1")} {
 		b.Writes = append(b.Writes, &contract.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}})
 	}
-	kv.admit.quota = kv.admit.size() + 3*keyOverhead
-	kv.Write(t.Context(), b)
+	k.Write(t.Context(), b)
 	diff(t, []int{2}, store.sizes)
-	diff(t, contract.ForQuota, declined(b.Writes[2].Err))
+	diff(t, contract.ForQuota, keyspace.Declined(b.Writes[2].Err))
 }

@@ -69,5 +69,5 @@ func TestSlowShardIsNotLag(t *testing.T) {
 		for range 10 {
 			diff(l.t, 0, len(s.next().GetHeartbeat().GetLagging()))
 		}
-	}, func(c *Config) { c.Stranded = func(context.Context, uint64) bool { return false } })
+	}, func(c *setup) { c.Routes.notStranded = true })
 }

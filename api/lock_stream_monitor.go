@@ -38,7 +38,7 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 	if c.Err() != nil {
 		return false, c.Err()
 	}
-	watchers := p.steps.limiter.config.Backend.Watches.NewWatchGroup()
+	watchers := p.kv.keyspace.NewWatchGroup()
 	defer watchers.Close()
 	// Watch first and then read, so that no deletion is missed. The read must be linearizable, not InShard: a write at or
 	// below the revision after which the watcher starts may still be in flight.

@@ -25,10 +25,7 @@ func (g *callGroup) renew(ctx context.Context) {
 		ids[i] = c.call.Request.GetRenewSession().GetSessionId()
 	}
 	renewed := g.peer.locks.locks.PrepareRenewals()
-	ttls, _ := checked(ctx, g.peer.kv.gate, needUser, func(ctx context.Context) ([]int64, error) {
-		return g.peer.steps.leases.LeaseRenewBatch(ctx, ids), nil
-	})
-	for i, ttl := range ttls {
+	for i, ttl := range g.peer.kv.keyspace.LeaseRenewBatch(ctx, ids) {
 		if ttl > 0 {
 			g.calls[i].write.Result, _ = sessionMessage(renewed(ids[i], ttl), nil)
 		}

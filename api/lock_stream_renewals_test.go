@@ -7,11 +7,11 @@ import (
 	"github.com/latchkey-db/latchkey/api/apierr"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 type batchingLeases struct {
-	contract.Leases
+	keyspace.Leases
 
 	renew func(context.Context) []int64
 }
@@ -40,6 +40,6 @@ func TestDeclinedRenewalsRunSingly(t *testing.T) {
 				got := s.result(calls[i].GetId()).GetRenewSession()
 				diff(l.t, []int64{ids[i], want}, []int64{got.GetSessionId(), got.GetTtlMs()})
 			}
-		}, func(c *Config) { c.Backend.Leases = batchingLeases{adaptLeases(c.Leases), run.renew} })
+		}, func(c *setup) { c.Leases = batchingLeases{c.Leases, run.renew} })
 	}
 }

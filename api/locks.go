@@ -16,8 +16,11 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
+	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 const (
@@ -35,9 +38,8 @@ type locksService struct {
 	streams  *streams
 	metrics  *lockmetrics.Metrics
 	timeline *timeline
-	cluster  contract.Cluster
-	// leaderless lists the data shards without a leader, for the text of timeout errors. It may be nil.
-	leaderless func() []uint64
+	cluster  Cluster
+	routes   Routes
 }
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
@@ -68,18 +70,9 @@ func (s *locksService) status(ctx context.Context, err error) error {
 		err = apierr.Deadlocked(s.deadlock(d))
 	}
 	if err = apierr.LockStatus(err); apierr.TimedOut(err) {
-		err = s.explainTimeout(err)
+		err = apierr.WithoutLeader(err, s.cluster.Leader() == 0, s.routes.Leaderless())
 	}
 	return err
-}
-
-// explainTimeout adds the likely cause to a timeout.
-func (s *locksService) explainTimeout(err error) error {
-	var shards []uint64
-	if s.leaderless != nil {
-		shards = s.leaderless()
-	}
-	return apierr.WithoutLeader(err, s.cluster.Leader() == 0, shards)
 }
 
 // Acquire returns when the client holds the requested locks, or block_time_ms has passed.
@@ -122,7 +115,7 @@ func (s *locksService) acquire(
 		s.measureAcquire(ctx, r, began, nil, err)
 		return nil, err
 	}
-	ctx, req.Moved = keepLogin(ctx), moved
+	ctx, req.Moved = keyspace.KeepLogin(ctx), moved
 	if c := callmux.From(ctx); c != nil {
 		req.Waiting = c.Waiting
 	}
@@ -291,7 +284,7 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 // Watch streams a lock's events.
 func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStreamingServer[latchkeyv1.WatchResponse]) error {
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, s.locks.Watch(keepLogin(ctx), r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
+		return struct{}{}, s.locks.Watch(keyspace.KeepLogin(ctx), r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
 			var ageMs *int64
 			if r.GetFromRevision() > 0 && len(events) > 0 {
@@ -353,7 +346,7 @@ func (s *locksService) CloseSession(
 			return nil, err
 		}
 		err := s.locks.CloseSession(ctx, r.GetSessionId())
-		if errors.Is(err, apierr.ErrLeaseNotFound) {
+		if errors.Is(err, lease.ErrNotFound) || errors.Is(err, mvcc.ErrLeaseNotFound) {
 			err = nil
 		}
 		return &latchkeyv1.CloseSessionResponse{}, err

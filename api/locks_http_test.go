@@ -16,7 +16,9 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockhttp"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // The documented body limit and resume header of the HTTP lock API.
@@ -130,7 +132,7 @@ func TestLockMethods(t *testing.T) {
 			t.Errorf("%q: %d", path, status)
 		}
 	}
-	off := newWeb(t, start(t, func(c *Config) { c.DisableGateway = true }))
+	off := newWeb(t, start(t, func(c *setup) { c.DisableGateway = true }))
 	if resp := off.send(t.Context(), http.MethodGet, "/api/v1/locks", ""); resp.StatusCode != http.StatusNotFound {
 		t.Errorf("without the JSON APIs: %d", resp.StatusCode)
 	}
@@ -165,7 +167,7 @@ func TestLockOrigins(t *testing.T) {
 		allowed []string
 		want    int
 	}{{nil, 403}, {[]string{"https://other.example"}, 403}, {[]string{page}, 200}, {[]string{"*"}, 200}} {
-		r := start(t, func(c *Config) { c.AllowedOrigins = tc.allowed })
+		r := start(t, func(c *setup) { c.AllowedOrigins = tc.allowed })
 		w := newWeb(t, r)
 		status, body := w.post("/api/v1/locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":10000}`,
 			"Origin", page, "Content-Type", "text/plain")
@@ -184,7 +186,7 @@ func TestLockFailures(t *testing.T) {
 	r := start(t, nil)
 	w := newWeb(t, r)
 	const acquire = `{"lock_key":"l","client_id":"a","lease_time_ms":10000}`
-	for err, want := range map[error]int{raft.ErrTimeout: 503, raft.ErrTooManyRequests: 429, apierr.ErrCorrupt: 500, apierr.ErrNoSpace: 507} {
+	for err, want := range map[error]int{raft.ErrTimeout: 503, raft.ErrTooManyRequests: 429, mvcc.ErrCorrupt: 500, keyspace.ErrNoSpace: 507} {
 		r.set(func() { r.fail = err })
 		if status, answer := w.ask(http.MethodPost, "locks/acquire", acquire); status != want || answer["acquired"] != nil {
 			t.Errorf("%v: %d %v", err, status, answer)
@@ -193,7 +195,7 @@ func TestLockFailures(t *testing.T) {
 }
 
 func TestLockTimeoutsNameShards(t *testing.T) {
-	r := start(t, func(c *Config) { c.Leaderless = func() []uint64 { return []uint64{2, 3, 4, 5, 6, 7, 8, 9, 10, 11} } })
+	r := start(t, func(c *setup) { c.Routes.leaderless = []uint64{2, 3, 4, 5, 6, 7, 8, 9, 10, 11} })
 	r.set(func() { r.fail = raft.ErrTimeout })
 	status, answer := newWeb(t, r).ask(http.MethodGet, "locks/l", "")
 	const want = "etcdserver: request timed out: this node knows no leader of shard 2, shard 3, shard 4, shard 5, shard 6, shard 7, " +

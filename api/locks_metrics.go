@@ -54,8 +54,10 @@ func outcomeOf(ctx context.Context, err error) lockmetrics.Outcome {
 		return lockmetrics.Lost
 	}
 	// ResourceExhausted counts as Failed, not Rejected: a full store or an overloaded node is not the request's fault.
-	if err = apierr.LockStatus(err); (lockStore{}).Rejected(err) && status.Code(err) != codes.ResourceExhausted {
+	switch status.Code(apierr.LockStatus(err)) {
+	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated, codes.FailedPrecondition, codes.Unimplemented:
 		return lockmetrics.Rejected
+	default:
+		return lockmetrics.Failed
 	}
-	return lockmetrics.Failed
 }

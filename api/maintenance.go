@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // The versions that the server reports are those of the etcd API that it implements.
@@ -36,15 +36,14 @@ var (
 type maintenanceService struct {
 	pb.UnsafeMaintenanceServer
 
-	node    contract.Maintenance
-	cluster contract.Cluster
-	headers headers
-	gate    *gate
-	metrics *maintenanceMetrics
-	hashes  *budget.Budget
-	// quota is the storage quota in bytes that Status reports, negative for none.
-	quota int64
-	times requestTimes
+	keyspace *keyspace.Keyspace
+	router   Router
+	node     Node
+	cluster  Cluster
+	headers  keyspace.Headers
+	gate     *keyspace.Gate
+	metrics  *maintenanceMetrics
+	hashes   *budget.Budget
 }
 
 var _ pb.MaintenanceServer = (*maintenanceService)(nil)
@@ -54,17 +53,17 @@ func (s *maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*
 	if err := ctx.Err(); err != nil {
 		return nil, apierr.Status(err)
 	}
-	if err := s.gate.require(ctx, needUser); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedUser); err != nil {
 		return nil, err
 	}
 	node := s.node.Status()
-	size := max(s.node.DBSize(), 1) // etcd's file is never empty, and etcdctl divides by its size
+	size := max(s.router.DBSize(), 1) // etcd's file is never empty, and etcdctl divides by its size
 	resp := &pb.StatusResponse{
-		Header:           s.headers.current(),
+		Header:           s.headers.Current(),
 		Version:          ServerVersion,
 		DbSize:           size,
 		DbSizeInUse:      size, // a logical size has no free pages, so defrag cannot lower it
-		DbSizeQuota:      s.quota,
+		DbSizeQuota:      s.keyspace.Limits.QuotaBytes,
 		Leader:           s.cluster.Leader(),
 		RaftIndex:        node.RaftIndex,
 		RaftAppliedIndex: node.RaftAppliedIndex,
@@ -87,11 +86,11 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 	if err := ctx.Err(); err != nil {
 		return nil, apierr.Status(err)
 	}
-	needs := needRootToChange
+	needs := keyspace.NeedRootToChange
 	if r.GetAction() == pb.AlarmRequest_GET {
-		needs = needUser
+		needs = keyspace.NeedUser
 	}
-	if err := s.gate.require(ctx, needs); err != nil {
+	if err := s.gate.Require(ctx, needs); err != nil {
 		return nil, err
 	}
 	var alarms []*pb.AlarmMember
@@ -103,17 +102,9 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 				alarms = append(alarms, a)
 			}
 		}
-	case pb.AlarmRequest_ACTIVATE:
+	case pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE:
 		if r.GetAlarm() != pb.AlarmType_NONE {
-			began := time.Now()
-			alarms, err = s.cluster.RaiseAlarm(ctx, r.GetMemberID(), r.GetAlarm())
-			s.times.since(began, "Alarm", err)
-		}
-	case pb.AlarmRequest_DEACTIVATE:
-		if r.GetAlarm() != pb.AlarmType_NONE {
-			began := time.Now()
-			alarms, err = s.cluster.ClearAlarm(ctx, r.GetMemberID(), r.GetAlarm())
-			s.times.since(began, "Alarm", err)
+			alarms, err = s.keyspace.SetAlarm(ctx, r.GetMemberID(), r.GetAlarm(), r.GetAction() == pb.AlarmRequest_ACTIVATE)
 		}
 	default:
 		err = apierr.ErrUnknownMethod
@@ -121,12 +112,12 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 	if err != nil {
 		return nil, apierr.Status(err)
 	}
-	return &pb.AlarmResponse{Header: s.headers.current(), Alarms: alarms}, nil
+	return &pb.AlarmResponse{Header: s.headers.Current(), Alarms: alarms}, nil
 }
 
 // Hash hashes the whole state of this node.
 func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return nil, err
 	}
 	slot, err := s.hashes.Acquire(ctx, 1)
@@ -134,16 +125,16 @@ func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.H
 		return nil, apierr.Status(err)
 	}
 	defer slot.Release()
-	hash, err := s.node.Hash(ctx)
+	hash, err := s.router.Hash(ctx)
 	if err != nil {
 		return nil, apierr.Status(err)
 	}
-	return &pb.HashResponse{Header: s.headers.current(), Hash: hash}, nil
+	return &pb.HashResponse{Header: s.headers.Current(), Hash: hash}, nil
 }
 
 // HashKV hashes the keyspace's history up to a revision.
 func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return nil, err
 	}
 	slot, err := s.hashes.Acquire(ctx, 1)
@@ -151,23 +142,23 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 		return nil, apierr.Status(err)
 	}
 	defer slot.Release()
-	resp, err := s.node.HashKV(ctx, r.GetRevision())
+	resp, err := s.router.HashKV(ctx, r.GetRevision())
 	if err != nil {
 		return nil, apierr.Status(err)
 	}
-	resp.Header = s.headers.fill(resp.Header)
+	resp.Header = s.headers.Fill(resp.Header)
 	return resp, nil
 }
 
 // Defragment reclaims the disk space of compacted versions. Its response has no header.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return nil, err
 	}
 	s.metrics.defragmenting.Inc()
 	defer s.metrics.defragmenting.Dec()
 	defer since(s.metrics.defragment, time.Now())
-	if err := s.node.Defragment(ctx); err != nil {
+	if err := s.router.Defragment(ctx); err != nil {
 		return nil, apierr.Status(err)
 	}
 	return &pb.DefragmentResponse{}, nil
@@ -175,7 +166,7 @@ func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentReq
 
 // MoveLeader transfers leadership to a member, unless that member already leads. Its response has no header.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return nil, err
 	}
 	leader := s.cluster.Leader()
@@ -206,7 +197,7 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 
 // Downgrade validates the target version as etcd does, but never starts a downgrade. Cancelling always succeeds.
 func (s *maintenanceService) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	if err := s.gate.require(ctx, needRoot); err != nil {
+	if err := s.gate.Require(ctx, keyspace.NeedRoot); err != nil {
 		return nil, err
 	}
 	switch r.GetAction() {
@@ -221,7 +212,7 @@ func (s *maintenanceService) Downgrade(ctx context.Context, r *pb.DowngradeReque
 			return nil, errNoDowngrade
 		}
 	case pb.DowngradeRequest_CANCEL:
-		return &pb.DowngradeResponse{Header: s.headers.current(), Version: clusterVersionShort}, nil
+		return &pb.DowngradeResponse{Header: s.headers.Current(), Version: clusterVersionShort}, nil
 	default:
 		return nil, apierr.ErrUnknownMethod
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
-	"os"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -128,11 +127,6 @@ func TestSnapshot(t *testing.T) {
 		}
 		if !bytes.Equal(body[:size], r.backup) || len(bytes.Trim(body[size:], "\x00")) != 0 {
 			t.Errorf("size %d: the body is not the padded backup", size)
-		}
-		left, err := os.ReadDir(r.server.config.SnapshotDir)
-		check(t, err)
-		if len(left) != 0 {
-			t.Errorf("size %d: left behind: %v", size, left)
 		}
 	}
 }

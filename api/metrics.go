@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // options returns the name and help of a metric under etcd's names.
@@ -20,7 +21,7 @@ func options(subsystem, name, help string) prometheus.Opts {
 
 // nodeMetrics returns the node metrics that etcd's dashboards and alerts use. They are computed at scrape time.
 func nodeMetrics(c *Config) []prometheus.Collector {
-	first := c.Backend.Cluster.Term()
+	first := c.Cluster.Term()
 	gauge := func(subsystem, name, help string, value func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts(options(subsystem, name, help)), value)
 	}
@@ -31,34 +32,34 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		gauge("server", "has_leader", "Whether there is a leader: 1 or 0.",
-			func() float64 { return truth(c.Backend.Cluster.Leader() != 0) }),
+			func() float64 { return truth(c.Cluster.Leader() != 0) }),
 		gauge("server", "is_leader", "Whether this node leads the system shard: 1 or 0.",
-			func() float64 { return truth(c.Backend.Cluster.Leader() == c.Backend.Cluster.MemberID()) }),
+			func() float64 { return truth(c.Cluster.Leader() == c.Cluster.MemberID()) }),
 		gauge("server", "is_learner", "Whether this node is a learner: 1 or 0.",
-			func() float64 { return truth(c.Backend.Cluster.IsLearner()) }),
+			func() float64 { return truth(c.Cluster.IsLearner()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts(
 			options("server", "leader_changes_seen_total", "System shard leader changes seen by this process.")),
-			func() float64 { return float64(c.Backend.Cluster.Term() - first + 1) }),
+			func() float64 { return float64(c.Cluster.Term() - first + 1) }),
 		gauge("server", "quota_backend_bytes", "Storage quota in bytes.",
-			func() float64 { return float64(c.QuotaBytes) }),
-		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Backend.Cluster.MemberID(), 16)),
+			func() float64 { return float64(c.Keyspace.Limits.QuotaBytes) }),
+		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Cluster.MemberID(), 16)),
 		info("server", "version", "The version of etcd whose API is served.", "server_version", ServerVersion),
 		info("server", "go_version", "The version of Go.", "server_go_version", runtime.Version()),
 		info("cluster", "version", "The etcd API version of the cluster.", "cluster_version", clusterVersionShort),
 		gauge("mvcc", "db_total_size_in_bytes", "Logical size of all retained versions, in bytes.",
-			func() float64 { return float64(c.Backend.Maintenance.DBSize()) }),
+			func() float64 { return float64(c.Router.DBSize()) }),
 		gauge("mvcc", "db_total_size_in_use_in_bytes", "The same as the total size, which has no free pages.",
-			func() float64 { return float64(c.Backend.Maintenance.DBSize()) }),
+			func() float64 { return float64(c.Router.DBSize()) }),
 		gauge("debugging_mvcc", "current_revision", "Latest revision known to this node.",
-			func() float64 { return float64(c.Backend.Maintenance.Revision()) }),
+			func() float64 { return float64(c.Router.Revision()) }),
 		gauge("debugging_auth", "revision", "Latest auth revision known to this node.",
-			func() float64 { return authRevision(c.Backend.Users) }),
+			func() float64 { return authRevision(c.Keyspace.Gate) }),
 	}
 }
 
 // authRevision returns the auth revision, or 0 if the node is stopping.
-func authRevision(users contract.Users) float64 {
-	state, err := users.Users(context.Background())
+func authRevision(g *keyspace.Gate) float64 {
+	state, err := g.Users(context.Background())
 	if err != nil {
 		return 0
 	}
@@ -189,10 +190,10 @@ func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.maintenance.defragmenting, s.maintenance.defragment, s.maintenance.snapshot,
-		s.clients.requests, s.times.seconds, s.paths.all, budgetMetrics{s.config.Budgets},
+		s.clients.requests, s.config.Keyspace.Metrics(), s.paths.all, budgetMetrics{s.config.Budgets},
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_password_hashes_total", Help: "Passwords hashed with bcrypt."},
 			func() float64 { return float64(s.passwords.hashes.Load()) }))
-	all = append(all, s.config.LockMetrics.Collectors(s.locks.Waiting)...)
+	all = append(all, s.config.LockMetrics.Collectors(s.config.Locks.Waiting)...)
 	for _, m := range all {
 		if err := s.config.Metrics.Register(m); err != nil {
 			return fmt.Errorf("register metrics: %w", err)

@@ -6,20 +6,24 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // host implements mount.Host.
 type host struct {
-	gate     *gate
+	gate     *keyspace.Gate
 	requests *requestLog
 }
 
 // RequireRoot checks the caller against the newest users and roles.
-func (h host) RequireRoot(ctx context.Context) error { return h.gate.require(ctx, needRoot) }
+func (h host) RequireRoot(ctx context.Context) error {
+	return apierr.Status(h.gate.Require(ctx, keyspace.NeedRoot))
+}
 
 // WhileRoot returns a stream that sends only while the caller has the root role.
 func (h host) WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func()) {
-	return h.gate.whilePermitted(stream, needRoot.check)
+	return whileAllowed(h.gate, stream, (*auth.State).Admin)
 }
 
 // Audit runs a change and writes its audit record.

@@ -1,10 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"io"
-	"log/slog"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -15,7 +15,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	gocmp "github.com/google/go-cmp/cmp"
-	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
@@ -23,11 +22,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -77,6 +80,8 @@ type node struct {
 	proving     func(context.Context, *auth.State) error
 	confirming  func()
 	unconfirmed error
+	// restored is the cluster record's part about restores, or nil.
+	restored atomic.Pointer[system.State]
 	// drawn counts the leases that were granted without an id.
 	drawn int64
 	// calls counts the calls that reached the store or the leases.
@@ -159,15 +164,35 @@ func (n *node) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	return v.Range(ctx, r)
 }
 
-func (n *node) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return n.Range(ctx, r)
-}
-
-func (n *node) Peek(ctx context.Context, r *pb.RangeRequest, _ int64) (*pb.RangeResponse, error) {
+func (n *node) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency != contract.Peek {
+		return n.Range(ctx, q.Range)
+	}
 	v := n.store.View()
 	defer v.Close()
-	return v.Range(ctx, r)
+	return v.Range(ctx, q.Range)
 }
+
+// Write has no lock commands, so they run in steps.
+func (n *node) Write(ctx context.Context, b contract.Batch) {
+	for _, w := range b.Writes {
+		switch r := w.Request.(type) {
+		case *pb.PutRequest:
+			w.Finish(n.Put(ctx, r))
+		case *pb.DeleteRangeRequest:
+			w.Finish(n.DeleteRange(ctx, r))
+		case *pb.TxnRequest:
+			w.Finish(n.Txn(ctx, r))
+		default:
+			w.Result = &lockcmd.Result{Status: lockcmd.Unsupported}
+		}
+	}
+}
+
+func (*node) BatchShard([]byte) (uint64, bool)                 { return 0, false }
+func (*node) LeaseNear([]byte) int64                           { return lockcmd.DrawLease(0, math.MaxUint64) }
+func (*node) LeaseOutOfSpace(int64) bool                       { return false }
+func (*node) LeaseRenewBatch(context.Context, []int64) []int64 { return nil }
 
 func (n *node) Divided(_, _ []byte) bool { return false }
 
@@ -252,7 +277,7 @@ func (*node) LeaseRenewAhead(context.Context, int64, []byte) (
 	return 0, nil, nil
 }
 
-func (n *node) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (n *node) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if err := n.enter(ctx); err != nil {
 		return nil, err
 	}
@@ -315,6 +340,19 @@ func (n *node) ProveUsers(ctx context.Context, users *auth.State) error {
 	return proving(ctx, users)
 }
 
+func (n *node) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	return true, n.ProveUsers(ctx, users)
+}
+
+func (n *node) KnownAuthEpoch() uint64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.users.Epoch
+}
+
+func (*node) TokensPending() bool                       { return false }
+func (*node) ExpireToken(context.Context, string) error { return nil }
+
 func (n *node) ConfirmUsers(ctx context.Context) (*auth.State, error) {
 	n.mu.Lock()
 	confirming, unconfirmed := n.confirming, n.unconfirmed
@@ -358,12 +396,7 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 	return token, err
 }
 
-// gate returns a gate for services that a test builds without a server.
-func (n *node) gate() *gate {
-	return &gate{users: adaptUsers(n), tokens: n.tokens, storedTokens: unstoredTokens{}, log: slog.New(slog.DiscardHandler)}
-}
-
-func (n *node) NewWatchGroup() WatchGroup { return storeGroup{n.store.NewGroup(), n} }
+func (n *node) NewWatchGroup() contract.WatchGroup { return storeGroup{n.store.NewGroup(), n} }
 
 // storeGroup is a watch group of one store, whose progress is never pending.
 type storeGroup struct {
@@ -402,6 +435,30 @@ func (g storeGroup) Progress() (rev int64, ok, later bool) {
 func (g storeGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
 	rev, ok = g.Group.ProgressOf(id)
 	return rev, ok, false
+}
+
+func (storeGroup) Pace(context.Context) {}
+
+func (storeGroup) Delivered(_, _ int64) (ok, later bool) { return false, false }
+
+func (n *node) State() *system.State { return cmp.Or(n.restored.Load(), new(system.State)) }
+
+// The node does not lag, trusts its data, and never compacts by itself.
+func (*node) ConfirmAlarms(context.Context) error                       { return nil }
+func (*node) ConfirmSize(context.Context) error                         { return nil }
+func (*node) AwaitCaughtUp(context.Context) error                       { return nil }
+func (*node) Suspect() bool                                             { return false }
+func (*node) Admit(context.Context, contract.Mode, proto.Message) error { return nil }
+func (*node) NoteWrite()                                                {}
+func (*node) AwaitRoom(context.Context, int64) (bool, error)            { return false, nil }
+func (*node) OwnKey() []byte                                            { return []byte{0} }
+
+// The node never learns the cluster's revision, so lock events have no age.
+func (*node) PeekRevision() int64 { return 0 }
+
+func (*node) ClusterRevision(ctx context.Context) (int64, error) {
+	<-ctx.Done()
+	return 0, ctx.Err()
 }
 
 func (n *node) ClusterID() uint64 { return testCluster }
@@ -481,7 +538,7 @@ func (n *node) MoveLeader(ctx context.Context, member uint64) error {
 	return nil
 }
 
-func (n *node) WriteSnapshot(ctx context.Context, w io.Writer) error {
+func (n *node) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
 	if err := n.enter(ctx); err != nil {
 		return err
 	}
@@ -494,17 +551,6 @@ func (n *node) set(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	change()
-}
-
-// config returns the configuration of a server over n, with etcd's defaults.
-func (n *node) config(tb testing.TB) Config {
-	tb.Helper()
-	return Config{
-		Store: n, Leases: n, Watches: n, Cluster: n, Maintenance: n, Users: n, Tokens: n.tokens, BcryptCost: auth.MinCost,
-		Log:         slog.New(slog.DiscardHandler),
-		Metrics:     prometheus.NewRegistry(),
-		SnapshotDir: tb.TempDir(),
-	}
 }
 
 // running is a server on a socket with a connection to it.
@@ -526,14 +572,10 @@ type running struct {
 }
 
 // start serves over a new node; change, if not nil, adjusts the configuration.
-func start(tb testing.TB, change func(*Config)) *running {
+func start(tb testing.TB, change func(*setup)) *running {
 	tb.Helper()
 	n := newNode(tb)
-	c := n.config(tb)
-	if change != nil {
-		change(&c)
-	}
-	server, err := NewServer(c)
+	server, err := NewServer(n.config(tb, change))
 	check(tb, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(tb, err)

@@ -5,8 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/latchkey-db/latchkey/api/validate"
 )
 
 func opPut(key string) *pb.RequestOp { return opOf(&pb.PutRequest{Key: []byte(key)}) }
@@ -46,8 +44,4 @@ func many(n int) []*pb.RequestOp {
 		out[i] = opGet(fmt.Sprint("key", i))
 	}
 	return out
-}
-
-func testRules() *validate.Rules {
-	return validate.NewRules(testMember, validate.Limits{MaxTxnOps: DefaultMaxTxnOps, MaxRequestBytes: DefaultMaxRequestBytes, MinLeaseTTL: 2})
 }

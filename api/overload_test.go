@@ -45,24 +45,25 @@ type limited struct {
 	sent atomic.Int64
 }
 
-func withLimits(t *testing.T, limits budget.Limits, test func(*limited), options ...func(*Config)) {
+func withLimits(t *testing.T, limits budget.Limits, test func(*limited), options ...func(*setup)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &limited{node: newNode(t), t: t, budgets: budget.NewSet(limits), listener: bufconn.Listen(32 << 10)}
-		c := l.config(t)
-		c.Budgets, c.Leaderless, c.ShardOfLease = l.budgets, func() []uint64 { return []uint64{2} }, func(int64) uint64 { return 1 }
-		c.ShardsOfRange = func(key, _ []byte) []uint64 { return []uint64{1 + uint64(bytes.Count(key, []byte("dead")))} }
-		l.batches = &batchingStore{Store: adaptStore(c.Store)}
-		c.Backend.Store = l.batches
-		for _, set := range options {
-			set(&c)
-		}
+		c := l.config(t, append([]func(*setup){func(c *setup) {
+			l.batches = &batchingStore{Store: c.Store}
+			c.Budgets, c.Store = l.budgets, l.batches
+			c.Routes = routes{
+				leaderless: []uint64{2}, ofLease: func(int64) uint64 { return 1 },
+				ofRange: func(key []byte) uint64 { return 1 + uint64(bytes.Count(key, []byte("dead"))) },
+			}
+		}}, options...)...)
 		var err error
 		l.server, err = NewServer(c)
 		check(t, err)
 		go func() { _ = l.server.Serve(l.listener, AllTraffic) }()
 		t.Cleanup(func() {
 			l.server.Stop(t.Context())
+			c.Locks.Close()
 			synctest.Wait()
 			for _, u := range l.budgets.Snapshot() {
 				if u.Used != 0 || u.Waiting != 0 {

@@ -1,67 +1,19 @@
 package api
 
 import (
-	"errors"
-	"log/slog"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
-	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/api/validate"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace/validate"
 	"github.com/latchkey-db/latchkey/lease"
 )
-
-func TestCost(t *testing.T) {
-	put := func(n int) *pb.RequestOp {
-		return opOf(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, n)})
-	}
-	for name, tc := range map[string]struct {
-		r    *pb.TxnRequest
-		want int
-	}{
-		"nothing":       {&pb.TxnRequest{}, 0},
-		"reads":         {&pb.TxnRequest{Success: many(3), Failure: ops(opDel("a", "b"))}, 0},
-		"puts":          {&pb.TxnRequest{Success: ops(put(10), opGet("a"), put(20))}, 2*257 + 30},
-		"dearer else":   {&pb.TxnRequest{Success: ops(put(10)), Failure: ops(put(11))}, 257 + 11},
-		"nested dearer": {&pb.TxnRequest{Success: ops(put(1), opTxn(ops(put(5)), ops(put(6), put(0))))}, 3*257 + 7},
-	} {
-		if got := costTxn(tc.r); got != tc.want {
-			t.Errorf("%s: got %d, want %d", name, got, tc.want)
-		}
-	}
-}
-
-// TestReserveBoundary checks that a request fits only if something is left after
-// it.
-func TestReserveBoundary(t *testing.T) {
-	n := newNode(t)
-	a := &admission{times: newRequestTimes(), cluster: adaptCluster(n), size: func() int64 { return 700 }, quota: 1000, log: slog.New(slog.DiscardHandler)}
-	if err := a.reserve(t.Context(), contract.Single, 299); err != nil {
-		t.Errorf("below the quota: %v", err)
-	}
-	if len(n.Alarms()) != 0 {
-		t.Error("an alarm was raised below the quota")
-	}
-	if err := a.reserve(t.Context(), contract.Single, 300); !errors.Is(err, apierr.ErrNoSpace) {
-		t.Errorf("at the quota: %v", err)
-	}
-	diff(t, []*pb.AlarmMember{{MemberID: testMember, Alarm: pb.AlarmType_NOSPACE}}, n.Alarms())
-	if err := a.reserve(t.Context(), contract.Single, 0); err != nil {
-		t.Errorf("without cost: %v", err)
-	}
-	a.quota = -1
-	if err := a.reserve(t.Context(), contract.Single, 1<<40); err != nil {
-		t.Errorf("without a quota: %v", err)
-	}
-}
 
 // TestQuota fills the store, and makes room again as an operator does.
 func TestQuota(t *testing.T) {
 	const text = "etcdserver: mvcc: database space exceeded"
-	r := start(t, func(c *Config) { c.QuotaBytes = 20 << 10 })
+	r := start(t, func(c *setup) { c.QuotaBytes = 20 << 10 })
 	ctx := t.Context()
 	value := make([]byte, 4<<10)
 	var err error
@@ -114,7 +66,7 @@ func TestQuota(t *testing.T) {
 // Leases fill the quota too, however long they live. Their ends make room.
 func TestLeasesFillTheQuota(t *testing.T) {
 	const text = "etcdserver: mvcc: database space exceeded"
-	r := start(t, func(c *Config) { c.QuotaBytes = 20 << 10 })
+	r := start(t, func(c *setup) { c.QuotaBytes = 20 << 10 })
 	ctx := t.Context()
 	var err error
 	granted := int64(0)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -24,7 +25,7 @@ const slowPerSecond = 10
 // requestLog writes the audit and slow-request records.
 type requestLog struct {
 	log  *slog.Logger
-	gate *gate
+	gate *keyspace.Gate
 	// slow is the duration above which a request is logged.
 	slow    time.Duration
 	limiter *rate.Limiter
@@ -32,7 +33,7 @@ type requestLog struct {
 	omitted atomic.Int64
 }
 
-func newRequestLog(log *slog.Logger, g *gate, slow time.Duration) *requestLog {
+func newRequestLog(log *slog.Logger, g *keyspace.Gate, slow time.Duration) *requestLog {
 	return &requestLog{log: log, gate: g, slow: slow, limiter: rate.NewLimiter(slowPerSecond, slowPerSecond)}
 }
 
@@ -77,7 +78,7 @@ func (l *requestLog) logSlow(ctx context.Context, req any, method string, took t
 
 // user returns the caller's name, or nothing if it is not authenticated.
 func (l *requestLog) user(ctx context.Context) string {
-	if _, id, err := l.gate.identify(ctx); err == nil {
+	if _, id, err := l.gate.Identify(ctx); err == nil {
 		return id.User
 	}
 	return ""

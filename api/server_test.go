@@ -144,7 +144,7 @@ func requireLeader(ctx context.Context) context.Context {
 
 // TestRequireLeader checks calls and streams of clients that want a leader.
 func TestRequireLeader(t *testing.T) {
-	r := start(t, func(c *Config) { c.ElectionTimeout = 20 * time.Millisecond })
+	r := start(t, func(c *setup) { c.ElectionTimeout = 20 * time.Millisecond })
 	const noLeader = "etcdserver: no leader"
 	stream, err := r.watch.Watch(requireLeader(t.Context()))
 	check(t, err)
@@ -175,7 +175,7 @@ func TestRequireLeader(t *testing.T) {
 
 func TestClientVersion(t *testing.T) {
 	r := start(t, nil)
-	i := &interceptors{cluster: adaptCluster(r.node), streams: r.server.streams, clients: newClientMetrics(), log: r.server.log}
+	i := &interceptors{cluster: r.node, streams: r.server.streams, clients: newClientMetrics(), log: r.server.log}
 	for version, want := range map[string]error{"3.7": nil, "": nil, "\xff\xfe": apierr.ErrInvalidClientAPIVersion} {
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("client-api-version", version))
 		if err := i.admit(ctx, "unary", 1); !errors.Is(err, want) {
@@ -187,7 +187,7 @@ func TestClientVersion(t *testing.T) {
 // TestPanic checks that a panic in a handler ends one call, not the process.
 func TestPanic(t *testing.T) {
 	var log bytes.Buffer
-	r := start(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	r := start(t, func(c *setup) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	r.set(func() { r.before = func(context.Context) { panic("broken") } })
 	_, err := r.kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k")})
 	wantStatus(t, err, codes.Internal, "latchkey: internal error")
@@ -216,11 +216,11 @@ func TestUnknownMethod(t *testing.T) {
 }
 
 func TestConfigFaults(t *testing.T) {
-	_, err := NewServer(Config{MaxTxnOps: -1, MaxRequestBytes: 1 << 31})
+	_, err := NewServer(Config{Keyspace: newNode(t).config(t, func(c *setup) { c.MaxTxnOps, c.MaxRequestBytes = -1, 1<<31 }).Keyspace})
 	if err == nil {
 		t.Fatal("no error")
 	}
-	for _, want := range []string{"Store is missing", "Metrics is missing", "MaxTxnOps is negative", "MaxRequestBytes is above"} {
+	for _, want := range []string{"Router is missing", "Metrics is missing", "MaxTxnOps is negative", "MaxRequestBytes is above"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in: %v", want, err)
 		}

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 const (
@@ -28,16 +30,16 @@ var errBackupSize = errors.New("the backup's size changed while it was sent; ret
 
 // Snapshot sends a backup of the keyspace in chunks, and last its SHA-256. It uses no disk space.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
-	permitted, done := s.gate.whilePermitted(stream, needRoot.check)
+	checked, done := whileAllowed(s.gate, stream, (*auth.State).Admin)
 	defer done()
-	stream = &grpc.GenericServerStream[pb.SnapshotRequest, pb.SnapshotResponse]{ServerStream: permitted}
+	stream = &grpc.GenericServerStream[pb.SnapshotRequest, pb.SnapshotResponse]{ServerStream: checked}
 	ctx := stream.Context()
-	recheck, err := s.gate.required(ctx, needRoot)
+	recheck, err := s.gate.Required(ctx, keyspace.NeedRoot)
 	if err != nil {
 		return err
 	}
 	defer since(s.metrics.snapshot, time.Now())
-	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.node.WriteSnapshot(ctx, w) })
+	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.keyspace.WriteSnapshot(ctx, w) })
 	if err != nil && ctx.Err() != nil {
 		return apierr.EndOf(ctx)
 	}

@@ -17,11 +17,7 @@ import (
 // Starting returns the MetricsTraffic handler for a node that has no Server yet. It reports alive but not ready.
 func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
 	// The checks use a throwaway registry, because the Server registers the same metrics later.
-	c := Config{
-		Backend: contract.Backend{Store: emptyBackend{}, Leases: emptyBackend{}, Maintenance: emptyBackend{}, Cluster: emptyBackend{}},
-		Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log,
-	}
-	checks, err := newHealthChecks(&c)
+	checks, err := newHealthChecks(startingNode{}, &Config{Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log})
 	if err != nil {
 		return nil, err
 	}
@@ -39,33 +35,31 @@ func (s *Server) Handler(t Traffic) (http.Handler, error) {
 	return h.Handler, nil
 }
 
-// emptyBackend is the backend of a starting node. It implements only the methods that health checks call.
-type emptyBackend struct {
-	contract.Store
-	contract.Leases
-	contract.Maintenance
-	contract.Cluster
-}
+// startingNode is the checkedNode of a node without a Server.
+type startingNode struct{}
 
-// Read fails with "no leader".
-func (emptyBackend) Read(context.Context, contract.Query) (*pb.RangeResponse, error) {
+// AwaitCaughtUp fails with "no leader".
+func (startingNode) AwaitCaughtUp(context.Context) error { return apierr.ErrNoLeader }
+
+// ReadAsServer fails with "no leader".
+func (startingNode) ReadAsServer(context.Context, contract.Query) (*pb.RangeResponse, error) {
 	return nil, apierr.ErrNoLeader
 }
 
 // ReadOwn succeeds, so that liveness probes pass.
-func (emptyBackend) ReadOwn(context.Context) error { return nil }
+func (startingNode) ReadOwn(context.Context) error { return nil }
 
-// OwnKey is nil, because Read reads no key.
-func (emptyBackend) OwnKey() []byte { return nil }
+// OwnKey is nil, because ReadAsServer reads no key.
+func (startingNode) OwnKey() []byte { return nil }
 
 // LeaseOutOfSpace returns false, because no shard is known yet.
-func (emptyBackend) LeaseOutOfSpace(int64) bool { return false }
+func (startingNode) LeaseOutOfSpace(int64) bool { return false }
 
 // Leader returns 0, for no leader.
-func (emptyBackend) Leader() uint64 { return 0 }
+func (startingNode) Leader() uint64 { return 0 }
 
 // Alarms returns no alarms.
-func (emptyBackend) Alarms() []*pb.AlarmMember { return nil }
+func (startingNode) Alarms() []*pb.AlarmMember { return nil }
 
 // IsLearner returns false, because the node's role is not known yet.
-func (emptyBackend) IsLearner() bool { return false }
+func (startingNode) IsLearner() bool { return false }

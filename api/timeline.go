@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 const (
@@ -44,7 +43,7 @@ type revisionSample struct {
 
 // follow samples the node's revision until ctx ends. After a start, a pause or a time without a leader, the node may be catching
 // up on old revisions. So follow first fetches the cluster's revision, and treats the age of all missed revisions as unknown.
-func (l *timeline) follow(ctx context.Context, source contract.Revisions, hasLeader func() bool) {
+func (l *timeline) follow(ctx context.Context, source Revisions, hasLeader func() bool) {
 	for more := true; more; more = timing.Sleep(ctx, timelineRetryPause) {
 		rev, err := source.ClusterRevision(ctx)
 		for err == nil {

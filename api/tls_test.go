@@ -61,7 +61,7 @@ type secured struct {
 }
 
 // startTLS serves with a certificate of its own and asks clients for theirs.
-func startTLS(t *testing.T, change func(*Config)) *secured {
+func startTLS(t *testing.T, change func(*setup)) *secured {
 	t.Helper()
 	r := start(t, change)
 	server, client := pair(t, "server"), pair(t, "ann")
@@ -117,6 +117,7 @@ func (b bothProtocols) Clone() credentials.TransportCredentials { return b }
 // port, and calls know the client's certificate whichever way they come.
 func TestTLSServesAll(t *testing.T) {
 	s := startTLS(t, nil)
+	gate := s.node.config(t, func(c *setup) { c.CertificateUsers = true }).Keyspace.Gate
 	plain := credentials.NewTLS(s.client)
 	for name, creds := range map[string]credentials.TransportCredentials{
 		"grpc alone": plain, "grpc among others": bothProtocols{plain, s.client},
@@ -126,7 +127,7 @@ func TestTLSServesAll(t *testing.T) {
 		names := make(chan string, 1)
 		s.set(func() {
 			s.before = func(ctx context.Context) {
-				name, _ := commonName(ctx)
+				name, _ := gate.CertificateUser(ctx)
 				select {
 				case names <- name:
 				default:
@@ -191,7 +192,7 @@ func TestTLSRefuses(t *testing.T) {
 
 // TestTLSHost checks that the whitelist of hosts concerns plain requests alone.
 func TestTLSHost(t *testing.T) {
-	s := startTLS(t, func(c *Config) { c.AllowedHosts = []string{"good.example"} })
+	s := startTLS(t, func(c *setup) { c.AllowedHosts = []string{"good.example"} })
 	for _, w := range []*web{s.web(t, true, false), s.web(t, true, true), s.web(t, false, true)} {
 		resp := w.send(t.Context(), http.MethodGet, "/version", "", "Host", "evil.example")
 		resp.Body.Close()

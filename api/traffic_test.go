@@ -33,7 +33,7 @@ func TestTraffic(t *testing.T) {
 	} {
 		for _, secure := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d secure=%t", tc.traffic, secure), func(t *testing.T) {
-				r := start(t, func(c *Config) { c.AllowedHosts = []string{"127.0.0.1"} })
+				r := start(t, func(c *setup) { c.AllowedHosts = []string{"127.0.0.1"} })
 				l, err := net.Listen("tcp", "127.0.0.1:0")
 				check(t, err)
 				served := make(chan error, 1)
@@ -92,7 +92,7 @@ func reached(t *testing.T, client *http.Client, url string) bool {
 
 // The metrics listener accepts any Host header.
 func TestMetricsForAnyHost(t *testing.T) {
-	r := start(t, func(c *Config) { c.AllowedHosts = []string{"good.example"} })
+	r := start(t, func(c *setup) { c.AllowedHosts = []string{"good.example"} })
 	for _, tc := range []struct {
 		traffic Traffic
 		want    int

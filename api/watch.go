@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -28,15 +29,14 @@ const (
 	pickID = 0
 )
 
-// watchService is etcd's Watch service over Watches.
+// watchService is etcd's Watch service.
 type watchService struct {
 	pb.UnsafeWatchServer
 
-	watches  contract.Watches
-	headers  headers
+	keyspace *keyspace.Keyspace
+	headers  keyspace.Headers
 	streams  *streams
 	metrics  *watchMetrics
-	gate     *gate
 	delivery *delivery.Node
 	// maxBytes is the size at which a response is split, if its watch allows fragments.
 	maxBytes int
@@ -51,12 +51,12 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	w := &watchStream{
 		service: s,
 		stream:  stream,
-		group:   s.watches.NewWatchGroup(),
+		group:   s.keyspace.NewWatchGroup(),
 		watches: make(map[int64]*watch),
 	}
 	defer w.group.Close()
-	w.permit = s.gate.permit(w.findForbidden)
-	defer w.permit.Close()
+	w.access = s.keyspace.Gate.NewAccessCheck(w.findForbidden)
+	defer w.access.Close()
 	w.group.Pace(stream.Context())
 	s.metrics.streams.Inc()
 	defer func() {
@@ -69,7 +69,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 	w.in = receive(s.streams, stream.Recv)
 	defer w.in.close()
 	defer w.stopTicker()
-	ctx, cancel := context.WithCancel(keepLogin(stream.Context()))
+	ctx, cancel := context.WithCancel(keyspace.KeepLogin(stream.Context()))
 	defer w.authorizing.Wait()
 	defer cancel()
 	err := w.run(ctx)
@@ -110,8 +110,8 @@ type watchStream struct {
 	authorizing sync.WaitGroup
 	// authDisabled is the auth state of the last authorization if that found auth disabled, and otherwise nil.
 	authDisabled *auth.State
-	// permit checks all watches after an auth change. forbidden has the errors of those that it has yet to cancel.
-	permit    *callPermit
+	// access checks all watches after an auth change. forbidden has the errors of those that it has yet to cancel.
+	access    *keyspace.AccessCheck
 	forbidden map[int64]error
 
 	watches map[int64]*watch
@@ -182,8 +182,8 @@ func (w *watchStream) await(ctx context.Context, block bool) error {
 		return endOfInput(err)
 	case <-tick:
 		w.tickDue = true
-	case <-w.permit.Changed():
-		return w.checkPermit(ctx)
+	case <-w.access.Changed():
+		return w.checkAccess(ctx)
 	case <-w.group.Ready():
 	case <-ctx.Done():
 		return apierr.EndOf(ctx)
@@ -249,7 +249,7 @@ func (w *watchStream) create(r *pb.WatchCreateRequest) error {
 	if r.GetProgressNotify() {
 		w.startTicker()
 	}
-	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.of(rev), WatchId: id, Created: true})
+	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.Of(rev), WatchId: id, Created: true})
 }
 
 // admit returns the id that a watch gets, or the reason for which it is refused.
@@ -282,7 +282,7 @@ func (w *watchStream) cancel(id int64, reason string) error {
 	w.watches[id].grant.Release()
 	delete(w.watches, id)
 	w.service.metrics.watchers.Dec()
-	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.current(), WatchId: id, Canceled: true, CancelReason: reason})
+	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.Current(), WatchId: id, Canceled: true, CancelReason: reason})
 }
 
 // sendBatch sends the next batch of events of any watch; it reports whether there
@@ -298,7 +298,7 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 	if w.watches[b.ID] == nil {
 		invariant.Violated("batch of watch %d, which the stream does not have", b.ID)
 	}
-	if err := w.checkPermit(ctx); err != nil {
+	if err := w.checkAccess(ctx); err != nil {
 		return false, err
 	}
 	state := w.watches[b.ID]
@@ -306,7 +306,7 @@ func (w *watchStream) sendBatch(ctx context.Context) (bool, error) {
 		return true, nil // the check has canceled the watch
 	}
 	resp := &pb.WatchResponse{
-		Header:          w.service.headers.of(b.Rev),
+		Header:          w.service.headers.Of(b.Rev),
 		WatchId:         b.ID,
 		Events:          b.Events,
 		CompactRevision: b.CompactRev,
@@ -394,13 +394,13 @@ func (w *watchStream) notify(ctx context.Context) error {
 
 // sendProgressAt sends the progress of a watch, or of the stream for noWatch.
 func (w *watchStream) sendProgressAt(ctx context.Context, rev, id int64) error {
-	if err := w.checkPermit(ctx); err != nil {
+	if err := w.checkAccess(ctx); err != nil {
 		return err
 	}
 	if id != noWatch && w.watches[id] == nil {
 		return nil // the check has canceled the watch
 	}
-	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.of(rev), WatchId: id})
+	return w.stream.Send(&pb.WatchResponse{Header: w.service.headers.Of(rev), WatchId: id})
 }
 
 // startTicker starts the ticker for progress notifications. The interval has jitter, so that clients that connected

@@ -6,19 +6,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // watchAuth is the result of authorizing a watch.
 type watchAuth struct {
 	request *pb.WatchCreateRequest
-	// reason is etcd's cancel reason if the watch is denied, and otherwise empty.
-	reason string
-	// users is the node's auth state when it authorized the watch. user is the user of the caller's token, or nil.
-	users *auth.State
-	user  *auth.User
-	// err is set if the permissions could not be checked. It ends the stream, so that the client tries another node.
-	err error
+	access  keyspace.WatchAccess
+	err     error
 }
 
 // watched returns the key range of a watch. An empty key becomes the lowest key.
@@ -37,16 +32,15 @@ func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) e
 		return w.refuse(apierr.ReasonCompacted)
 	}
 	// clientv3 creates one watch at a time, so it would otherwise need a read barrier for each watch that it resumes.
-	if w.authDisabled != nil && w.authDisabled.Epoch >= w.service.gate.users.KnownAuthEpoch() {
+	if w.authDisabled != nil && w.service.keyspace.Gate.IsCurrent(w.authDisabled) {
 		return w.create(r)
 	}
 	authorized := make(chan watchAuth, 1)
 	w.authorized = authorized
 	w.authorizing.Go(func() {
 		key, end := watched(r)
-		v := w.service.gate.authorizeWatch(ctx, key, end)
-		v.request = r
-		authorized <- v
+		access, err := w.service.keyspace.Gate.AuthorizeWatch(ctx, key, end)
+		authorized <- watchAuth{r, access, err}
 	})
 	return nil
 }
@@ -54,31 +48,29 @@ func (w *watchStream) authorize(ctx context.Context, r *pb.WatchCreateRequest) e
 // finishCreate creates or rejects a watch after its authorization.
 func (w *watchStream) finishCreate(ctx context.Context, v watchAuth) error {
 	w.authorized = nil
-	if v.err != nil {
-		return v.err
+	if keyspace.Denied(v.err) {
+		return w.refuse(apierr.Status(v.err).Error())
 	}
-	if v.reason != "" {
-		return w.refuse(v.reason)
+	if v.err != nil {
+		return v.err // the permissions could not be checked, so the client must try another node
 	}
 	w.authDisabled = nil
-	if !v.users.Enabled {
-		w.authDisabled = v.users
+	if !v.access.Users.Enabled {
+		w.authDisabled = v.access.Users
 	}
-	if v.user != nil {
-		keptLoginOf(ctx).user.Store(v.user)
-	}
+	v.access.KeepLogin(ctx)
 	if err := w.create(v.request); err != nil {
 		return err
 	}
-	// The permit may have passed a later change while this watch was being authorized.
-	w.permit.rewind(v.users.Epoch)
-	return w.checkPermit(ctx)
+	// The access check may have passed a later change while this watch was being authorized.
+	w.access.Rewind(v.access.Users.Epoch)
+	return w.checkAccess(ctx)
 }
 
 // refuse sends the response that rejects a create request.
 func (w *watchStream) refuse(reason string) error {
 	return w.stream.Send(&pb.WatchResponse{
-		Header:       w.service.headers.current(),
+		Header:       w.service.headers.Current(),
 		WatchId:      noWatch,
 		Created:      true,
 		Canceled:     true,

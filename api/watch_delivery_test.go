@@ -54,7 +54,7 @@ func TestUnreadEventsAreBounded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := start(t, func(c *Config) { c.Budgets = budget.NewSet(budget.Limits{Events: 1 << 20}) })
+			r := start(t, func(c *setup) { c.Budgets = budget.NewSet(budget.Limits{Events: 1 << 20}) })
 			unread, reader := watchUnread(t, r.addr), openWatch(t, r)
 			reader.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
 			for i := 0; i == 0 || r.server.hasConn(unread); i++ {
@@ -80,7 +80,7 @@ func (s *Server) hasConn(from net.Addr) bool {
 }
 
 func TestWatchersAreLimited(t *testing.T) {
-	r := start(t, func(c *Config) { c.Budgets = budget.NewSet(budget.Limits{Watchers: 4}) })
+	r := start(t, func(c *setup) { c.Budgets = budget.NewSet(budget.Limits{Watchers: 4}) })
 	w, request := openWatch(t, r), &pb.WatchCreateRequest{Key: []byte("k")}
 	for id := range int64(3) {
 		w.create(request, id, 1)

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // watcher is the client's end of a watch stream.
@@ -242,7 +244,7 @@ func TestWatchProgressOrder(t *testing.T) {
 // TestWatchProgressNotify checks the notices of a watch beside some that ask for
 // none, of which one starts in a future that never comes.
 func TestWatchProgressNotify(t *testing.T) {
-	r := start(t, func(c *Config) { c.ProgressInterval = time.Millisecond })
+	r := start(t, func(c *setup) { c.ProgressInterval = time.Millisecond })
 	w := openWatch(t, r)
 	w.create(&pb.WatchCreateRequest{Key: []byte("k"), StartRevision: math.MaxInt64 - 2}, 0, 1)
 	began := time.Now()
@@ -259,7 +261,7 @@ func TestWatchProgressNotify(t *testing.T) {
 // TestWatchFragments checks the pieces of one large answer, between the answers of
 // another watch.
 func TestWatchFragments(t *testing.T) {
-	r := start(t, func(c *Config) { c.MaxRequestBytes = 16 << 10 })
+	r := start(t, func(c *setup) { c.MaxRequestBytes = 16 << 10 })
 	limit := 16<<10 + messageOverhead
 	const n = 100
 	value := make([]byte, 15<<10)
@@ -344,16 +346,18 @@ func TestWatchCanceled(t *testing.T) {
 }
 
 // stuckWatches never has progress for a whole stream, as if one of its watchers were on a dead shard.
-type stuckWatches struct{ Watches }
+type stuckWatches struct{ contract.Watches }
 
-type stuckGroup struct{ WatchGroup }
+type stuckGroup struct{ contract.WatchGroup }
 
-func (s stuckWatches) NewWatchGroup() WatchGroup { return stuckGroup{s.Watches.NewWatchGroup()} }
+func (s stuckWatches) NewWatchGroup() contract.WatchGroup {
+	return stuckGroup{s.Watches.NewWatchGroup()}
+}
 
 func (stuckGroup) Progress() (rev int64, ok, later bool) { return 0, false, true }
 
 func TestProgressNoticesPassAStuckProgressRequest(t *testing.T) {
-	w := openWatch(t, start(t, func(c *Config) { c.ProgressInterval, c.Watches = time.Millisecond, stuckWatches{c.Watches} }))
+	w := openWatch(t, start(t, func(c *setup) { c.ProgressInterval, c.Watches = time.Millisecond, stuckWatches{c.Watches} }))
 	w.create(&pb.WatchCreateRequest{Key: []byte("k")}, 0, 1)
 	w.request(&pb.WatchProgressRequest{})
 	w.create(&pb.WatchCreateRequest{Key: []byte("k"), ProgressNotify: true}, 1, 1)

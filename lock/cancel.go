@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -57,14 +58,14 @@ func (s *Service) leave(ctx context.Context, name, key string, withdraw func(con
 	return err
 }
 
-// withdrawInTurn runs a withdrawal. In a large burst its turn can take longer than maxDeparture, so it retries
+// withdrawInTurn runs a withdrawal. In a large burst its turn can take longer than MaxDeparture, so it retries
 // while the caller waits and the shard completes many other cancellations.
 func (s *Service) withdrawInTurn(ctx context.Context, key string, withdraw func(context.Context) error) error {
 	left := &s.limitsOf(key).left
 	for {
 		began, before := time.Now(), left.Load()
 		err := s.depart(ctx, key, withdraw)
-		if err == nil || ctx.Err() != nil || time.Since(began) < maxDeparture || left.Load()-before < maxLeaving {
+		if err == nil || ctx.Err() != nil || time.Since(began) < MaxDeparture || left.Load()-before < maxLeaving {
 			return err
 		}
 	}
@@ -107,14 +108,14 @@ func (e *Standing) without(request, attempt string, how departure) *lockcmd.Comm
 	return rest.holdsCommand()
 }
 
-// depart runs the cleanup of a failed call within maxDeparture. It runs with the server's permissions,
+// depart runs the cleanup of a failed call within MaxDeparture. It runs with the server's permissions,
 // because the caller may have hung up or its token may have expired.
 func (s *Service) depart(ctx context.Context, key string, cleanup func(context.Context) error) error {
 	return s.cleanUp(context.WithoutCancel(ctx), key, cleanup)
 }
 
 func (s *Service) cleanUp(ctx context.Context, key string, cleanup func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(s.host.AsServer(ctx), maxDeparture)
+	ctx, cancel := context.WithTimeout(auth.With(ctx, auth.Server), MaxDeparture)
 	defer cancel()
 	limits := s.limitsOf(key)
 	leaveClient, err := limits.leavingClients.enter(ctx, budget.ClientOf(ctx).Account(), maxLeaving)

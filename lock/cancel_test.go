@@ -14,7 +14,7 @@ import (
 
 // failingCommands times out all commands until it is repaired. The first one applies anyway.
 type failingCommands struct {
-	contract.LockStore
+	Keyspace
 
 	used, repaired atomic.Bool
 }
@@ -22,11 +22,11 @@ type failingCommands struct {
 func (s *failingCommands) Write(ctx context.Context, b contract.Batch) {
 	w := b.Writes[0]
 	if _, command := w.Request.(*lockcmd.Command); !command || s.repaired.Load() {
-		s.LockStore.Write(ctx, b)
+		s.Keyspace.Write(ctx, b)
 		return
 	}
 	if !s.used.Swap(true) {
-		s.LockStore.Write(ctx, b)
+		s.Keyspace.Write(ctx, b)
 	}
 	w.Result, w.Err = nil, errors.Join(raft.ErrTimeout, w.Err)
 }
@@ -35,7 +35,7 @@ func (s *failingCommands) Write(ctx context.Context, b contract.Batch) {
 func TestLockAdoptsAFailedAcquire(t *testing.T) {
 	run(t, whole, func(e *env) {
 		e.grant(1)
-		failing := &failingCommands{LockStore: e.store}
+		failing := &failingCommands{Keyspace: e.store}
 		e.store = failing
 		if _, err := e.Acquire(e.ctx(), &Request{Name: "l", Session: 1}); !errors.Is(err, raft.ErrTimeout) {
 			e.t.Fatalf("got %v", err)

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
@@ -147,7 +148,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
-	ctx, done := timing.Outlast(ctx, maxDeparture)
+	ctx, done := timing.Outlast(ctx, MaxDeparture)
 	defer done()
 	key := []byte(c.Key)
 	var head []*pb.RequestOp
@@ -193,7 +194,7 @@ func (c *contender) checkWaiting(ctx context.Context) error {
 	if c.first || c.removable {
 		return nil
 	}
-	ctx, done := timing.Outlast(c.s.host.AsServer(ctx), maxDeparture)
+	ctx, done := timing.Outlast(auth.With(ctx, auth.Server), MaxDeparture)
 	defer done()
 	resp, err := c.s.store.Read(ctx, contract.Query{Range: c.head()})
 	if err != nil {
@@ -240,8 +241,8 @@ func (w *waiter) awaitTurn(ctx context.Context) turn {
 		select {
 		case t := <-w.turn:
 			return t
-		case <-w.permit.Changed():
-			if err := w.permit.CheckWaiter(ctx); err != nil {
+		case <-w.access.Changed():
+			if err := w.access.CheckWaiter(ctx); err != nil {
 				return turn{err: err}
 			}
 		case <-ctx.Done():

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
@@ -126,7 +127,7 @@ func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*
 			g.SetLimit(confirmConcurrency)
 			for _, p := range entries {
 				g.Go(func() error {
-					resp, err := s.node.Prove(ctx, &pb.RangeRequest{Key: []byte(p.Key)})
+					resp, err := s.store.ReadAsServer(ctx, contract.Query{Range: &pb.RangeRequest{Key: []byte(p.Key)}, Consistency: contract.InShard})
 					if err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Created {
 						mu.Lock()
 						defer mu.Unlock()

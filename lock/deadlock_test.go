@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -72,15 +73,17 @@ func (p peer) Waits(ctx context.Context, node uint64, clients []string) ([]deadl
 
 // lateNode is a node that may hear late.
 type lateNode struct {
-	*env
+	Keyspace
 
 	late *atomic.Bool
 }
 
-func (l lateNode) Watchers() Watchers { return lateWatchers{l.env.Watchers(), l.late} }
+func (l lateNode) NewWatchGroup() contract.WatchGroup {
+	return lateWatchers{l.Keyspace.NewWatchGroup(), l.late}
+}
 
 type lateWatchers struct {
-	Watchers
+	contract.WatchGroup
 
 	late *atomic.Bool
 }
@@ -89,7 +92,14 @@ func (w lateWatchers) Poll() (mvcc.WatchBatch, bool, error) {
 	if w.late.Load() {
 		return mvcc.WatchBatch{}, false, nil
 	}
-	return w.Watchers.Poll()
+	return w.WatchGroup.Poll()
+}
+
+func (w lateWatchers) Delivered(id, rev int64) (ok, later bool) {
+	if w.late.Load() {
+		return false, false
+	}
+	return w.WatchGroup.Delivered(id, rev)
 }
 
 // runNodes runs a test of three nodes on one shard and on several.
@@ -99,7 +109,7 @@ func runNodes(t *testing.T, test func(*nodes)) {
 		n := &nodes{env: e}
 		for i := range 3 {
 			c := e.config()
-			c.Node, c.Peers = lateNode{e, &n.late[i]}, peer{n, i}
+			c.Keyspace, c.Peers = lateNode{c.Keyspace, &n.late[i]}, peer{n, i}
 			n.all = append(n.all, New(c))
 		}
 		defer func() {

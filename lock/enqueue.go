@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // ticket is an attempt's state for one lock.
@@ -145,11 +146,11 @@ func (t *ticket) enqueue(ctx context.Context) error {
 			return err
 		}
 		status, err := t.write(ctx)
-		if t.check.GetRequired() && t.s.host.Rejected(err) && t.divided() {
+		if t.check.GetRequired() && keyspace.Rejected(err) && t.divided() {
 			t.check, conflicts = nil, maxConflicts // cross-shard transactions may be disabled
 			continue
 		}
-		if t.found == nil && t.s.host.Rejected(err) && !t.s.host.Overloaded(err) && t.findOwnHold(ctx) {
+		if t.found == nil && keyspace.Rejected(err) && !keyspace.Overloaded(err) && t.findOwnHold(ctx) {
 			continue
 		}
 		if err != nil || status == lockcmd.Applied {
@@ -219,7 +220,7 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	if err != nil {
 		return 0, err
 	}
-	ctx, done := timing.Outlast(ctx, maxDeparture)
+	ctx, done := timing.Outlast(ctx, MaxDeparture)
 	defer done()
 	l := t.newEnlistment(e)
 	var result *lockcmd.Result
@@ -242,7 +243,7 @@ func (t *ticket) newEnlistment(e *Standing) enlistment { return enlistment{e, t.
 // record takes the outcome of a command that lists the attempt.
 func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcmd.Status, error) {
 	if err != nil {
-		t.wrote = t.wrote || !t.s.host.Rejected(err)
+		t.wrote = t.wrote || !keyspace.Rejected(err)
 		return 0, err
 	}
 	if result.Status == lockcmd.NotResizable {

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
@@ -22,7 +23,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
-	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -35,13 +36,14 @@ func TestMain(m *testing.M) {
 
 const hostID = "00000000-0000-4000-8000-000000000001"
 
-// env is a service over a real router and real shards, on memory file systems and in fake
+// env is a service over a real keyspace, a real router and real shards, on memory file systems and in fake
 // time.
 type env struct {
 	*Service
-	router *router.Router
-	shards map[uint64]*shard.Data
-	t      *testing.T
+	keyspace *keyspace.Keyspace
+	router   *router.Router
+	shards   map[uint64]*shard.Data
+	t        *testing.T
 
 	// proofs, txns, reads and peeks count the calls of the service.
 	proofs, txns, reads, peeks atomic.Int64
@@ -62,13 +64,13 @@ type env struct {
 	unproved bool
 	// applied counts the commands that the shards apply.
 	applied *commandCount
-	// upgrading makes lock commands unsupported, as during a rolling upgrade.
-	upgrading bool
+	// inSteps makes the lock commands with a key unsupported.
+	inSteps bool
 	// failRenewal, if set, can fail the renewal of a lease.
 	failRenewal func(id int64) error
 	// keysRead counts the keys that reads return.
 	keysRead atomic.Int64
-	// floor is the value of Config.TokenFloor.
+	// floor is the token floor.
 	floor atomic.Int64
 	// stale, if set, is what this node knows of the queue.
 	stale *pb.RangeResponse
@@ -83,25 +85,12 @@ var (
 // run runs a test of a service over the shards of a map.
 func run(t *testing.T, m shardmap.Map, test func(*env)) {
 	t.Helper()
-	runAtVersion(t, m, system.Version, test)
-}
-
-// runUpgrading runs a test on one shard of a cluster whose oldest node has no lock commands.
-func runUpgrading(t *testing.T, test func(*env)) {
-	t.Helper()
-	runAtVersion(t, whole, 7, func(e *env) {
-		e.upgrading = true
-		test(e)
-	})
-}
-
-func runAtVersion(t *testing.T, m shardmap.Map, version uint32, test func(*env)) {
-	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		applied := &commandCount{}
-		r, shards, end := startRouter(t, m, version, applied)
+		r, shards, end := startRouter(t, m, applied)
 		defer end()
 		e := &env{router: r, shards: shards, t: t, applied: applied}
+		e.keyspace = newKeyspace(r.Backend(), &e.floor)
 		e.Service = New(e.config())
 		defer pause() // who still waited leaves
 		defer e.Close()
@@ -109,13 +98,54 @@ func runAtVersion(t *testing.T, m shardmap.Map, version uint32, test func(*env))
 	})
 }
 
+// runInSteps runs a test on one shard that declares the lock commands with a key unsupported, as across a split point.
+func runInSteps(t *testing.T, test func(*env)) {
+	t.Helper()
+	run(t, whole, func(e *env) {
+		e.inSteps = true
+		test(e)
+	})
+}
+
 // config is that of a service of a node which is alone.
 func (e *env) config() Config {
 	return Config{
-		Store: e, Node: e, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey, TokenFloor: e.floor.Load,
+		Keyspace: observed{e.keyspace, e}, Patience: time.Second, Now: time.Now, ShardOf: e.router.ShardOfKey,
 		Local: func([]byte) bool { return true },
 	}
 }
+
+// newKeyspace returns the server's keyspace for a cluster without alarms and users, whose shortest TTL is one second.
+func newKeyspace(r keyspace.Router, floor *atomic.Int64) *keyspace.Keyspace {
+	checked := make(chan struct{})
+	close(checked)
+	return keyspace.New(keyspace.Config{
+		Router: r, Cluster: quietCluster{floor: floor}, Compactor: idleCompactor{}, RollbackChecked: checked,
+		Budgets: budget.NewSet(budget.Limits{}), Election: 100 * time.Millisecond, Log: slog.Default(),
+	})
+}
+
+// quietCluster has no alarms, and was last restored at the revision floor.
+type quietCluster struct {
+	keyspace.Cluster
+
+	floor *atomic.Int64
+}
+
+func (quietCluster) ClusterID() uint64         { return 1 }
+func (quietCluster) MemberID() uint64          { return 1 }
+func (quietCluster) Term() uint64              { return 1 }
+func (quietCluster) Alarms() []*pb.AlarmMember { return nil }
+func (quietCluster) Suspect() bool             { return false }
+
+func (c quietCluster) State() *system.State {
+	return &system.State{Cluster: system.ClusterRecord{FirstRevision: c.floor.Load()}}
+}
+
+type idleCompactor struct{ keyspace.Compactor }
+
+func (idleCompactor) Admit(context.Context, contract.Mode, proto.Message) error { return nil }
+func (idleCompactor) NoteWrite()                                                {}
 
 // runBoth runs a test on one shard and on several.
 func runBoth(t *testing.T, test func(*env)) {
@@ -124,7 +154,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m shardmap.Map, version uint32, applied contract.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
+func startRouter(t *testing.T, m shardmap.Map, applied contract.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
@@ -151,7 +181,7 @@ func startRouter(t *testing.T, m shardmap.Map, version uint32, applied contract.
 		}))
 	}
 	r := router.New(router.Config{
-		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
+		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: system.Version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
 		Replicas: fixedlayout.New(&system.State{Map: m}, shards), WideWrites: true, Timeout: 7 * time.Second,
 	})
 	for _, d := range shards {
@@ -196,68 +226,105 @@ func (*tally) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool,
 
 func (*tally) Compact(context.Context, int64) (bool, error) { return true, nil }
 
-// env is what the service stands on, with calls counted and held.
-var (
-	_ Store = (*env)(nil)
-	_ Node  = (*env)(nil)
-)
+// observed is the keyspace of an env, which counts and holds its calls.
+type observed struct {
+	Keyspace
 
-func (e *env) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	e.txns.Add(1)
-	if e.stuck.Load() {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	return e.router.Txn(ctx, r)
+	e *env
 }
 
-func (e *env) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.reads.Add(1)
-	if e.hidden != nil && e.hidden(r) {
-		return nil, auth.ErrPermissionDenied
+func (o observed) Write(ctx context.Context, b contract.Batch) {
+	e, w := o.e, b.Writes[0]
+	if c, _ := w.Request.(*lockcmd.Command); e.inSteps && len(c.GetKey()) > 0 {
+		w.Result = &lockcmd.Result{Status: lockcmd.Unsupported}
+		return
 	}
-	return e.counted(e.router.Range(ctx, r))
+	if _, deletion := w.Request.(*pb.DeleteRangeRequest); !deletion {
+		e.txns.Add(1)
+		if e.stuck.Load() {
+			<-ctx.Done()
+			b.Fail(ctx.Err())
+			return
+		}
+	}
+	o.Keyspace.Write(ctx, b)
+}
+
+func (o observed) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	switch e := o.e; {
+	case q.Consistency == contract.Peek:
+		return o.peek(ctx, q)
+	case q.Consistency == contract.Hint && e.stale != nil:
+		return e.stale, nil
+	case q.Consistency == contract.Hint:
+	case q.Consistency == contract.InShard && q.Filter != contract.Queue:
+		e.proofs.Add(1)
+		if e.proving != nil {
+			e.proving()
+		}
+	default:
+		e.reads.Add(1)
+		if q.Filter == contract.AllKeys && e.hidden != nil && e.hidden(q.Range) {
+			return nil, auth.ErrPermissionDenied
+		}
+		return e.counted(o.Keyspace.Read(ctx, q))
+	}
+	return o.Keyspace.Read(ctx, q)
+}
+
+func (o observed) peek(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	e := o.e
+	e.peeks.Add(1)
+	if e.peekRefusals.Add(-1) >= 0 {
+		return nil, budget.ErrTooLarge
+	}
+	if e.peekTimeouts.Add(-1) >= 0 {
+		return nil, raft.ErrTimeout
+	}
+	if e.stale != nil {
+		return e.stale, nil
+	}
+	resp, err := e.counted(o.Keyspace.Read(ctx, q))
+	if e.peeked != nil {
+		e.peeked()
+	}
+	return resp, err
+}
+
+func (o observed) ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	o.e.proofs.Add(1)
+	return o.Keyspace.ReadAsServer(ctx, q)
+}
+
+func (o observed) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+	e := o.e
+	e.renewals.Add(1)
+	if e.failRenewal != nil {
+		if err := e.failRenewal(id); err != nil {
+			return nil, err
+		}
+	}
+	return o.Keyspace.LeaseRenew(ctx, id, admit)
+}
+
+func (o observed) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
+	e := o.e
+	e.aheads.Add(1)
+	ttl, passed, err := o.Keyspace.LeaseRenewAhead(ctx, id, key)
+	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+		if e.passing != nil {
+			e.passing()
+		}
+		if e.unproved {
+			return nil, nil
+		}
+		return passed(ctx, r)
+	}, err
 }
 
 func (e *env) counted(resp *pb.RangeResponse, err error) (*pb.RangeResponse, error) {
 	e.keysRead.Add(int64(len(resp.GetKvs())))
 	return resp, err
-}
-
-func (e *env) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	if e.upgrading {
-		return &lockcmd.Result{Status: lockcmd.Unsupported}, nil
-	}
-	e.txns.Add(1)
-	if e.stuck.Load() {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	return e.router.ApplyLock(ctx, c)
-}
-
-func (e *env) LeaseNear(key []byte) int64 { return e.router.LeaseNear(key) }
-
-func (e *env) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.reads.Add(1)
-	return e.counted(e.router.RangeEntries(ctx, r))
-}
-
-func (e *env) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.reads.Add(1)
-	return e.counted(e.router.RangeQueue(ctx, r))
-}
-
-func (e *env) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.reads.Add(1)
-	return e.counted(e.router.RangeQueueInShard(ctx, r))
-}
-
-func (e *env) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if e.stale != nil {
-		return e.stale, nil
-	}
-	return e.router.RangeLocal(ctx, r)
 }
 
 // commandCount is a shard.Observer that counts commands.
@@ -270,91 +337,6 @@ func (*commandCount) LeaseRenewed()                         {}
 func (*commandCount) LeaseExpired(int64, bool)              {}
 func (*commandCount) KeyDetached(int64, []byte, int64)      {}
 func (*commandCount) Swept(time.Duration, time.Duration)    {}
-
-func (e *env) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.proofs.Add(1)
-	if e.proving != nil {
-		e.proving()
-	}
-	return e.router.RangeInShard(ctx, r)
-}
-
-func (e *env) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return e.router.DeleteRange(ctx, r)
-}
-
-func (e *env) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return e.router.LeaseGrant(ctx, r)
-}
-
-func (e *env) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	return e.router.LeaseRevoke(ctx, r)
-}
-
-func (e *env) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	e.renewals.Add(1)
-	if e.failRenewal != nil {
-		if err := e.failRenewal(id); err != nil {
-			return nil, err
-		}
-	}
-	resp, err := e.router.LeaseRenew(ctx, id)
-	if errors.Is(err, lease.ErrNotFound) {
-		return &pb.LeaseKeepAliveResponse{ID: id}, nil
-	}
-	return resp, err
-}
-
-func (e *env) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
-	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
-) {
-	e.aheads.Add(1)
-	ttl, passed, err := e.router.LeaseRenewAhead(ctx, id, key)
-	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		if e.passing != nil {
-			e.passing()
-		}
-		if e.unproved {
-			return nil, nil
-		}
-		return passed(ctx, r)
-	}, err
-}
-
-func (e *env) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	resp, err := e.router.LeaseTimeToLive(ctx, r)
-	if errors.Is(err, lease.ErrNotFound) {
-		return &pb.LeaseTimeToLiveResponse{ID: r.ID, TTL: -1}, nil
-	}
-	return resp, err
-}
-
-func (e *env) Divided(key, end []byte) bool { return e.router.Divided(key, end) }
-
-func (e *env) Peek(ctx context.Context, r *pb.RangeRequest, least int64) (*pb.RangeResponse, error) {
-	e.peeks.Add(1)
-	if e.peekRefusals.Add(-1) >= 0 {
-		return nil, budget.ErrTooLarge
-	}
-	if e.peekTimeouts.Add(-1) >= 0 {
-		return nil, raft.ErrTimeout
-	}
-	if e.stale != nil {
-		return e.stale, nil
-	}
-	resp, err := e.counted(e.router.Peek(ctx, r, least))
-	if e.peeked != nil {
-		e.peeked()
-	}
-	return resp, err
-}
-
-func (e *env) Watchers() Watchers { return e.router.NewWatchGroup() }
-
-func (e *env) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	e.proofs.Add(1)
-	return e.router.RangeInShard(auth.With(ctx, auth.Server), r)
-}
 
 func (e *env) grant(ids ...int64) {
 	e.t.Helper()

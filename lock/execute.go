@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // execute runs a command: as one Raft entry if possible, and otherwise in steps.
@@ -31,7 +32,7 @@ func quotaAt(modRevision int64, quota contract.Quota) contract.Quota {
 	return quota
 }
 
-// executeInSteps runs a command through etcd's calls, during a rolling upgrade or across a split point.
+// executeInSteps runs a command through etcd's calls, if its keys and leases lie on several shards.
 // It never revokes a lease that a client may know, because another key can be attached at any time. Such
 // a lease expires by itself.
 func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
@@ -54,7 +55,7 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota 
 	switch {
 	case err == nil && resp.Succeeded:
 		return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: required}, nil
-	case err != nil && !s.notApplied(err):
+	case err != nil && !notApplied(err):
 		return nil, err
 	}
 	for _, l := range c.GetGrants() {
@@ -64,7 +65,7 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota 
 }
 
 // notApplied reports whether a write that failed with err has certainly changed nothing.
-func (s *Service) notApplied(err error) bool { return s.host.Rejected(err) || s.host.Overloaded(err) }
+func notApplied(err error) bool { return keyspace.Rejected(err) || keyspace.Overloaded(err) }
 
 // discardLease revokes a lease that was granted for a key and that no client has received. If that fails, the lease expires.
 func (s *Service) discardLease(ctx context.Context, key string, id int64) {

@@ -11,7 +11,7 @@ import (
 // A try-lock has found a queue empty, and another client has taken the lock since. Even if the try-lock's command runs
 // as a transaction, its Check must fail.
 func TestCommandInStepsKeepsItsCheck(t *testing.T) {
-	runUpgrading(t, func(e *env) {
+	runInSteps(t, func(e *env) {
 		e.grant(0x1, 0x2)
 		held := e.wantHeld(e.lock("l", 0x1))
 		key := []byte("l/2")

@@ -148,7 +148,7 @@ func TestReentryHonoursFields(t *testing.T) {
 }
 
 func TestReentryNamesADelayThatCannotGrow(t *testing.T) {
-	runUpgrading(t, func(e *env) {
+	runInSteps(t, func(e *env) {
 		r := delayed("a")
 		e.take(r)
 		r.Delay *= 2

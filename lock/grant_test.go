@@ -13,13 +13,13 @@ import (
 
 // lateOutcomes delays the outcome of each write.
 type lateOutcomes struct {
-	contract.LockStore
+	Keyspace
 
 	by time.Duration
 }
 
 func (s lateOutcomes) Write(ctx context.Context, b contract.Batch) {
-	s.LockStore.Write(ctx, b)
+	s.Keyspace.Write(ctx, b)
 	time.Sleep(s.by)
 }
 

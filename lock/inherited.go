@@ -21,7 +21,7 @@ var errRequeue = errors.New("the cluster has recorded a rollback")
 // The pause between two reads of an inherited entry doubles from the first to the second.
 const minInheritedPause, maxInheritedPause = 100 * time.Millisecond, time.Second
 
-func (s *Service) inherited(p Place) bool { return p.Token < s.node.TokenFloor() }
+func (s *Service) inherited(p Place) bool { return p.Token < s.store.TokenFloor() }
 
 // passInherited returns nil when the entry that the ticket has found is not inherited, or is gone.
 func (t *ticket) passInherited(ctx context.Context) error {

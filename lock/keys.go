@@ -44,7 +44,7 @@ func withLease[T any](ctx context.Context, s *Service, key string, lease int64, 
 	if err != nil {
 		return result, err
 	}
-	if result, err = call(granted.ID); err != nil && s.notApplied(err) {
+	if result, err = call(granted.ID); err != nil && notApplied(err) {
 		s.discardLease(ctx, key, granted.ID)
 	}
 	return result, err

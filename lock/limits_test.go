@@ -84,7 +84,7 @@ func TestWithdrawalsLeaveRoomForOthers(t *testing.T) {
 	}
 }
 
-// A burst of timeouts is refused, not failed, even if its withdrawals take longer than maxDeparture together.
+// A burst of timeouts is refused, not failed, even if its withdrawals take longer than MaxDeparture together.
 func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 	run(t, whole, func(e *env) {
 		e.take(&Request{Name: "l", TTL: time.Hour})
@@ -102,11 +102,11 @@ func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 	})
 }
 
-type slowCommands struct{ contract.LockStore }
+type slowCommands struct{ Keyspace }
 
 func (s slowCommands) Write(ctx context.Context, b contract.Batch) {
-	if time.Sleep(maxDeparture * 2 / 5); ctx.Err() == nil {
-		s.LockStore.Write(ctx, b)
+	if time.Sleep(MaxDeparture * 2 / 5); ctx.Err() == nil {
+		s.Keyspace.Write(ctx, b)
 	}
 	b.Fail(ctx.Err())
 }
@@ -125,24 +125,24 @@ func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
 		for _, a := range all {
 			a.cancel()
 		}
-		time.Sleep(2 * maxDeparture)
+		time.Sleep(2 * MaxDeparture)
 	})
 }
 
 // deadProofs never proves a key of the lock "z".
-type deadProofs struct{ contract.LockNode }
+type deadProofs struct{ Keyspace }
 
-func (n deadProofs) Prove(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if r.Key[0] == 'z' || ctx.Err() != nil {
+func (n deadProofs) ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Range.Key[0] == 'z' || ctx.Err() != nil {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return n.LockNode.Prove(ctx, r)
+	return n.Keyspace.ReadAsServer(ctx, q)
 }
 
 func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {
 	run(t, apart, func(e *env) {
-		e.node = deadProofs{e.node}
+		e.store = deadProofs{e.store}
 		put, err := e.router.Put(e.t.Context(), &pb.PutRequest{Key: []byte("l/1")})
 		check(e.t, err)
 		waits := []deadlock.Wait{{Place: deadlock.Place{Key: "l/1", Created: put.Header.Revision}}}
@@ -183,7 +183,7 @@ func TestTryLocksOfOneClientLeaveRoom(t *testing.T) {
 		synctest.Wait()
 		e.stuck.Store(false)
 		other := e.acquire(&Request{Name: "l", Mode: Shared, TTL: time.Minute})
-		defer time.Sleep(2 * maxDeparture)
+		defer time.Sleep(2 * MaxDeparture)
 		defer cancel()
 		e.granted(other)
 	})

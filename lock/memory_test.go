@@ -102,13 +102,13 @@ func TestListIsRefusedWithoutMemory(t *testing.T) {
 }
 
 // oversized is a store whose queues are too large for one read.
-type oversized struct{ contract.LockStore }
+type oversized struct{ Keyspace }
 
 func (s oversized) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
 	if q.Filter == contract.Queue && !q.Consistency.Internal() {
 		return nil, budget.ErrTooLarge
 	}
-	return s.LockStore.Read(ctx, q)
+	return s.Keyspace.Read(ctx, q)
 }
 
 func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
@@ -130,13 +130,13 @@ func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
 
 // measuredEntries notes the size of the largest read of a list.
 type measuredEntries struct {
-	contract.LockStore
+	Keyspace
 
 	largest int
 }
 
 func (m *measuredEntries) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	resp, err := m.LockStore.Read(ctx, q)
+	resp, err := m.Keyspace.Read(ctx, q)
 	m.largest = max(m.largest, proto.Size(resp))
 	return resp, err
 }
@@ -147,7 +147,7 @@ func TestListReadsLargeEntriesInSmallChunks(t *testing.T) {
 		for i := range locks {
 			e.take(&Request{Name: fmt.Sprint("n", i), TTL: time.Hour, Metadata: strings.Repeat("m", 4000)})
 		}
-		reads := &measuredEntries{LockStore: e.store}
+		reads := &measuredEntries{Keyspace: e.store}
 		e.store = reads
 		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", Cursor: fmt.Sprint(locks - 1)})
 		check(e.t, err)

@@ -88,7 +88,7 @@ func (t *ticket) startMinimum(ctx context.Context) (*countdown, error) {
 // moveHoldKey attaches the hold key to a new countdown. It returns nil if the entry has changed or the key is gone.
 // The quota has admitted both keys already.
 func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
-	ctx, done := timing.Outlast(ctx, maxDeparture)
+	ctx, done := timing.Outlast(ctx, MaxDeparture)
 	defer done()
 	s, e, old := t.s, *t.entry, t.entry.Minimum
 	key, hold := []byte(e.Key), []byte(old.Key)
@@ -107,7 +107,7 @@ func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
 		},
 	}, contract.BeyondQuota)
 	switch {
-	case err != nil && !s.notApplied(err):
+	case err != nil && !notApplied(err):
 		return nil, err
 	case err != nil && seconds(time.Since(began)) > ttl:
 		return nil, raft.ErrTimeout // the countdown has expired, which the client must not mistake for its session

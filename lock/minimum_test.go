@@ -35,7 +35,7 @@ func (e *env) grantedBetween(a *acquiring, since time.Time, slack time.Duration)
 
 func (e *env) deleteKey(key string) {
 	e.t.Helper()
-	_, err := e.DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte(key)})
+	_, err := e.router.DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte(key)})
 	check(e.t, err)
 }
 
@@ -268,13 +268,9 @@ func TestMinimumKeepsOnlyItsShare(t *testing.T) {
 
 func TestMinimumIsRejected(t *testing.T) {
 	run(t, whole, func(e *env) {
-		c := e.config()
-		c.KeepsMinimums = func() bool { return false }
-		upgrading := New(c)
-		defer upgrading.Close()
 		e.granted(e.acquire(ask("a")))
 		for i, a := range []*acquiring{
-			e.acquireAt(upgrading, atLeast(ask("b"))), e.acquire(atLeast(ask("a"))),
+			e.acquire(atLeast(ask("a"))),
 			e.acquire(&Request{Name: "l", TTL: time.Hour, Minimum: -1}), e.acquire(&Request{Name: "l", TTL: time.Hour, Minimum: MaxMinimum + 1}),
 		} {
 			<-a.done
@@ -292,7 +288,7 @@ func TestForgedMinimumDeletesNothing(t *testing.T) {
 		stored, _, err := e.load(e.ctx(), victim.Key)
 		check(t, err)
 		forged := Entry{Mode: Exclusive, Minimum: &queue.Minimum{Key: stored.Minimum.Key}}
-		resp, err := e.Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: []byte("l/9"), Value: forged.Value(), Lease: 9})}})
+		resp, err := e.router.Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: []byte("l/9"), Value: forged.Value(), Lease: 9})}})
 		check(t, err)
 		check(t, e.ForceRelease(e.ctx(), "l", resp.Header.Revision, ""))
 		if left := e.keys("m"); len(left) != 2 {

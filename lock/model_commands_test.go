@@ -3,13 +3,13 @@ package lock
 import (
 	"context"
 	"maps"
-	"math"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
@@ -17,7 +17,7 @@ import (
 )
 
 func TestModelWithCommands(t *testing.T) {
-	checkModel(t, testenv.Sized(1, 2), func(m *memory) Store { return commanded{m} })
+	checkModel(t, testenv.Sized(1, 2), func(m *memory) Keyspace { return commanded{m} })
 }
 
 // A command that is refused changes nothing, and no command leaves a key without its lease.
@@ -36,7 +36,7 @@ func FuzzCommand(f *testing.F) {
 		f.Add(payload)
 	}
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		c, m := &lockcmd.Command{}, commanded{newMemory(nil)}
+		c, m := &lockcmd.Command{}, shardState{newMemory(nil)}
 		if raft.DecodeRequest(payload, c) != nil {
 			return
 		}
@@ -58,37 +58,35 @@ func FuzzCommand(f *testing.F) {
 // commanded is a memory that applies lock commands, with the code that shards use.
 type commanded struct{ *memory }
 
-func (m commanded) ApplyLock(ctx context.Context, c *lockcmd.Command) (*lockcmd.Result, error) {
-	return scheduled(ctx, m.memory, "write "+string(c.Queue().Start), func() (*lockcmd.Result, error) {
-		r, err := new(lockcmd.Applier).Apply(m, c, true)
+func (m commanded) Write(ctx context.Context, b contract.Batch) {
+	c, ok := b.Writes[0].Request.(*lockcmd.Command)
+	if !ok {
+		m.memory.Write(ctx, b)
+		return
+	}
+	b.Writes[0].Finish(scheduled(ctx, m.memory, "write "+string(c.Queue().Start), func() (*lockcmd.Result, error) {
+		r, err := new(lockcmd.Applier).Apply(shardState(m), c, true)
 		if err == nil {
 			r.Header = m.header()
 		}
 		return &r, err
-	})
+	}))
 }
 
-func (commanded) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
-
-func (m commanded) RangeEntries(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.Range(ctx, r)
+// Read serves a hint without the scheduler, as from a local replica.
+func (m commanded) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency == contract.Hint {
+		q.Consistency = contract.Peek
+	}
+	return m.memory.Read(ctx, q)
 }
 
-func (m commanded) RangeQueue(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.Range(ctx, r)
-}
+// shardState is a memory as a lock command sees it.
+type shardState struct{ *memory }
 
-func (m commanded) RangeQueueInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.Range(ctx, r)
-}
+func (m shardState) Get(key []byte) *mvccpb.KeyValue { return m.kvs[string(key)] }
 
-func (m commanded) RangeLocal(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.Peek(ctx, r, 0)
-}
-
-func (m commanded) Get(key []byte) *mvccpb.KeyValue { return m.kvs[string(key)] }
-
-func (m commanded) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) error {
+func (m shardState) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccpb.KeyValue) bool) error {
 	for _, kv := range m.scan(under(string(dir))).Kvs {
 		if kv.CreateRevision > after && kv.CreateRevision < before && !fn(kv) {
 			break
@@ -97,12 +95,12 @@ func (m commanded) EachLeasedChild(dir []byte, after, before int64, fn func(*mvc
 	return nil
 }
 
-func (m commanded) Write(ops []*pb.RequestOp) error {
+func (m shardState) Write(ops []*pb.RequestOp) error {
 	_, err := m.apply(ops)
 	return err
 }
 
-func (m commanded) Lease(id int64) (lockcmd.LeaseInfo, bool) {
+func (m shardState) Lease(id int64) (lockcmd.LeaseInfo, bool) {
 	info := lockcmd.LeaseInfo{TTL: m.ttls[id]}
 	for _, kv := range m.kvs {
 		if kv.Lease == id {
@@ -112,21 +110,21 @@ func (m commanded) Lease(id int64) (lockcmd.LeaseInfo, bool) {
 	return info, info.TTL != 0
 }
 
-func (m commanded) Attachable(id int64) error {
+func (m shardState) Attachable(id int64) error {
 	if m.ttls[id] == 0 {
 		return mvcc.ErrLeaseNotFound
 	}
 	return nil
 }
 
-func (m commanded) Grant(l *lockcmd.Lease) error {
+func (m shardState) Grant(l *lockcmd.Lease) error {
 	m.ttls[l.GetId()] = max(l.GetTtl(), 1)
 	return nil
 }
 
-func (m commanded) Resize(l *lockcmd.Lease) error { return m.Grant(l) }
+func (m shardState) Resize(l *lockcmd.Lease) error { return m.Grant(l) }
 
-func (m commanded) Revoke(id int64) error {
+func (m shardState) Revoke(id int64) error {
 	delete(m.ttls, id)
 	return nil
 }

@@ -18,7 +18,7 @@ func TestModelOfEtcdCalls(t *testing.T) {
 	}
 	for name, scenario := range etcdScenarios {
 		t.Run(name, func(t *testing.T) {
-			t.Log(explore(t, func(m *memory) Store { return commanded{m} }, scenario, faults), "states")
+			t.Log(explore(t, func(m *memory) Keyspace { return commanded{m} }, scenario, faults), "states")
 		})
 	}
 }

@@ -277,7 +277,7 @@ func (s *schedule) end() {
 }
 
 // explore runs a scenario under every schedule with up to so many faults, and returns the number of states.
-func explore(t *testing.T, store func(*memory) Store, scenario func(*schedule), faults int) int {
+func explore(t *testing.T, store func(*memory) Keyspace, scenario func(*schedule), faults int) int {
 	t.Helper()
 	seed, visited := maphash.MakeSeed(), map[uint64]bool{}
 	for todo := [][]int{nil}; len(todo) > 0 && !t.Failed(); {
@@ -287,7 +287,7 @@ func explore(t *testing.T, store func(*memory) Store, scenario func(*schedule), 
 			s := &schedule{faults: faults, released: map[modelGrant]bool{}}
 			s.m = newMemory(s)
 			for i := range s.nodes {
-				s.nodes[i] = New(Config{Store: store(s.m), Node: s.m, Now: time.Now, Local: func([]byte) bool { return i == 0 }})
+				s.nodes[i] = New(Config{Keyspace: store(s.m), Now: time.Now, Local: func([]byte) bool { return i == 0 }})
 			}
 			defer s.end()
 			scenario(s)

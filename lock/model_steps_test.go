@@ -4,7 +4,7 @@ package lock
 
 import "testing"
 
-// This covers rolling upgrades, during which commands run in steps.
+// This covers commands that run in steps.
 func TestModelInSteps(t *testing.T) {
-	checkModel(t, 1, func(m *memory) Store { return m })
+	checkModel(t, 1, func(m *memory) Keyspace { return m })
 }

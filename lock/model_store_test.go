@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"sync"
 
@@ -11,14 +12,16 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// memory is a linearizable Store and Node for the model check. Every call that would cross the network
+// memory is a linearizable Keyspace for the model check. Every call that would cross the network
 // waits for the scheduler.
 type memory struct {
-	Store // the calls that the scenarios do not need
-	Node
+	Keyspace // the calls that the scenarios do not need
 
 	run *schedule
 	// divided makes every queue span shards.
@@ -132,7 +135,20 @@ func (m *memory) revoke(id int64) error {
 	return err
 }
 
-func (m *memory) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+// Write has no lock commands, so they run in steps.
+func (m *memory) Write(ctx context.Context, b contract.Batch) {
+	w := b.Writes[0]
+	switch r := w.Request.(type) {
+	case *pb.TxnRequest:
+		w.Finish(m.txn(ctx, r))
+	case *pb.DeleteRangeRequest:
+		w.Finish(m.deleteRange(ctx, r))
+	default:
+		w.Result = &lockcmd.Result{Status: lockcmd.Unsupported}
+	}
+}
+
+func (m *memory) txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return scheduled(ctx, m, "write "+string(keys.Directory(r.Compare[0].Key)), func() (*pb.TxnResponse, error) {
 		ops, succeeded := r.Failure, !slices.ContainsFunc(r.Compare, func(c *pb.Compare) bool { return !m.compare(c) })
 		if succeeded {
@@ -143,15 +159,21 @@ func (m *memory) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, er
 	})
 }
 
-func (m *memory) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+func (m *memory) deleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	return scheduled(ctx, m, "write "+string(keys.Directory(r.Key)), func() (*pb.DeleteRangeResponse, error) {
 		_, err := m.apply([]*pb.RequestOp{deleteOp(r.Key)})
 		return &pb.DeleteRangeResponse{Header: m.header()}, err
 	})
 }
 
-// Range is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
-func (m *memory) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+// Read is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
+func (m *memory) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	r := q.Range
+	if q.Consistency == contract.Peek {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return m.scan(r), nil
+	}
 	return scheduled(ctx, m, "read "+string(keys.Directory(r.Key)), func() (*pb.RangeResponse, error) {
 		resp, kv := m.scan(r), m.kvs[modelKey]
 		if m.divided && len(r.RangeEnd) > 0 && kv.GetModRevision() > max(kv.GetCreateRevision(), m.checkedClaim) {
@@ -161,12 +183,8 @@ func (m *memory) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRespon
 	})
 }
 
-func (m *memory) RangeInShard(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return m.Range(ctx, r)
-}
-
 // LeaseGrant is not scheduled: no other call can know the lease yet.
-func (m *memory) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (m *memory) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lastLease++
@@ -179,7 +197,7 @@ func (m *memory) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb
 	return scheduled(ctx, m, "write revoke", func() (*pb.LeaseRevokeResponse, error) { return &pb.LeaseRevokeResponse{}, m.revoke(r.ID) })
 }
 
-func (m *memory) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (m *memory) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return scheduled(ctx, m, "renew", func() (*pb.LeaseKeepAliveResponse, error) { return &pb.LeaseKeepAliveResponse{TTL: m.ttls[id]}, nil })
 }
 
@@ -195,13 +213,25 @@ func (m *memory) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest
 
 func (m *memory) Divided(_, _ []byte) bool { return m.divided }
 
-func (m *memory) Peek(_ context.Context, r *pb.RangeRequest, _ int64) (*pb.RangeResponse, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.scan(r), nil
+func (*memory) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
+func (*memory) MinTTL() int64          { return 1 }
+func (*memory) TokenFloor() int64      { return 0 }
+
+// withoutUsers is a router whose auth state has never changed.
+type withoutUsers struct{ keyspace.Router }
+
+func (withoutUsers) KnownAuthEpoch() uint64 { return 0 }
+
+// modelAccess provides the access checks of all runs.
+var modelAccess = newKeyspace(withoutUsers{}, nil)
+
+func (*memory) QueueAccess(prefix, entry string) *keyspace.AccessCheck {
+	return modelAccess.QueueAccess(prefix, entry)
 }
 
-func (m *memory) Watchers() Watchers { return &memoryWatcher{m: m, ready: make(chan struct{}, 1)} }
+func (m *memory) NewWatchGroup() contract.WatchGroup {
+	return &memoryWatcher{m: m, ready: make(chan struct{}, 1)}
+}
 
 // memoryWatcher sees every event. The scenarios that wait use one lock.
 type memoryWatcher struct {
@@ -228,3 +258,8 @@ func (w *memoryWatcher) Poll() (mvcc.WatchBatch, bool, error) {
 func (w *memoryWatcher) Ready() <-chan struct{} { return w.ready }
 func (*memoryWatcher) Remove(int64) bool        { return true }
 func (*memoryWatcher) Close()                   {}
+func (*memoryWatcher) Pace(context.Context)     {}
+
+func (*memoryWatcher) Progress() (rev int64, ok, later bool)        { return 0, false, false }
+func (*memoryWatcher) ProgressOf(int64) (rev int64, ok, later bool) { return 0, false, false }
+func (*memoryWatcher) Delivered(_, _ int64) (ok, later bool)        { return false, false }

@@ -22,7 +22,7 @@ const (
 	shortWait     = time.Millisecond
 )
 
-func checkModel(t *testing.T, faults int, store func(*memory) Store) {
+func checkModel(t *testing.T, faults int, store func(*memory) Keyspace) {
 	t.Helper()
 	for name, scenario := range scenarios {
 		t.Run(name, func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
@@ -29,7 +30,7 @@ func (s *Service) Lock(ctx context.Context, name []byte, lease int64) (Held, err
 // Unlock deletes a key, which releases a lock or leaves its queue.
 func (s *Service) Unlock(ctx context.Context, key []byte) (*pb.ResponseHeader, error) {
 	header, err := s.remove(ctx, key, nil)
-	if !s.host.Rejected(err) || s.host.Overloaded(err) {
+	if !keyspace.Rejected(err) || keyspace.Overloaded(err) {
 		return header, err
 	}
 	// As in etcd, Unlock needs no permission to read the key, and fails with the errors of a deletion.

@@ -319,7 +319,7 @@ func TestLeavingWithoutMajority(t *testing.T) {
 		for _, l := range waiting {
 			l.cancel()
 		}
-		time.Sleep(maxDeparture + time.Second)
+		time.Sleep(MaxDeparture + time.Second)
 		for _, l := range waiting {
 			e.wantErr(l, context.Canceled)
 		}

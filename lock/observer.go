@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -37,20 +38,20 @@ func (s *Service) Observe(ctx context.Context, name []byte, emit func(leader *mv
 // newObserver returns an observer of a queue for the client of ctx, against whose budgets its events count. The client
 // must read the queue before the observer watches it, and close the observer.
 func (s *Service) newObserver(ctx context.Context, prefix string) *observer {
-	o := &observer{watchers: s.node.NewWatchGroup(), permit: s.host.Permit(contract.QueueAccess{Prefix: prefix})}
+	o := &observer{watchers: s.store.NewWatchGroup(), access: s.store.QueueAccess(prefix, "")}
 	o.watchers.Pace(ctx)
 	return o
 }
 
 func (o *observer) close() {
-	o.permit.Close()
+	o.access.Close()
 	o.watchers.Close()
 }
 
 // observer is one call of Observe or Watch.
 type observer struct {
 	watchers contract.WatchGroup
-	permit   contract.Permit
+	access   *keyspace.AccessCheck
 	emit     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it
 	// again if there still is not.
@@ -99,7 +100,7 @@ func (o *observer) watch(ctx context.Context, opts mvcc.WatchOptions, see func(*
 	for {
 		b, ok, err := o.watchers.Poll()
 		if err == nil {
-			err = o.permit.Check(ctx)
+			err = o.access.Check(ctx)
 		}
 		switch {
 		case err != nil:
@@ -132,7 +133,7 @@ func (o *observer) await(ctx context.Context) error {
 	}
 	select {
 	case <-o.watchers.Ready():
-	case <-o.permit.Changed():
+	case <-o.access.Changed():
 	case <-pause.Done():
 	}
 	return ctx.Err()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 const (
@@ -23,7 +24,7 @@ func (a *attempt) parksForStop(ctx context.Context, cause error) bool {
 	// Only a request that a retry can find again is parked. On a session it also needs an ID as a sign
 	// that the client retries, since the entry would not expire.
 	retried := a.r.Session == 0 && a.r.Client != "" || a.r.Session != 0 && a.r.ID != ""
-	return retried && !a.try && (errors.Is(cause, ErrClosed) || a.s.host.Stopping(ctx))
+	return retried && !a.try && (errors.Is(cause, ErrClosed) || errors.Is(context.Cause(ctx), keyspace.ErrStopping))
 }
 
 // expectsRetry reports whether KeepPosition applies to a failed attempt.
@@ -34,7 +35,7 @@ func (a *attempt) expectsRetry(ctx context.Context, cause error) bool {
 	case a.try: // the node has too many waiters
 		return isRefusal(cause) || ctx.Err() != nil
 	default:
-		return !isRefusal(cause) && (ctx.Err() != nil || a.s.host.Transient(cause))
+		return !isRefusal(cause) && (ctx.Err() != nil || keyspace.Transient(cause))
 	}
 }
 

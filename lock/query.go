@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 const (
@@ -40,7 +41,7 @@ type query struct {
 // query runs q. The size of a queue never fails a renewal or a release.
 func (s *Service) query(ctx context.Context, q query) error {
 	err := s.queryAtOnce(ctx, q)
-	if err != nil && q.upTo != 0 && budget.Urgent(ctx) && (errors.Is(err, budget.ErrTooLarge) || s.host.Rejected(err)) {
+	if err != nil && q.upTo != 0 && budget.Urgent(ctx) && (errors.Is(err, budget.ErrTooLarge) || keyspace.Rejected(err)) {
 		return s.queryInPages(ctx, q) // any other rejection repeats at the first page
 	}
 	return err
@@ -144,7 +145,7 @@ func (tr *tracker) query(ctx context.Context, q query, rev int64) error {
 		if q.renewal {
 			slot = tr.renewing
 		}
-		timer.Reset(maxDeparture)
+		timer.Reset(MaxDeparture)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -146,39 +147,21 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 }
 
 // stalledNode has watchers that deliver nothing.
-type stalledNode struct{ Node }
+type stalledNode struct{ Keyspace }
 
-type stalledWatchers struct{ Watchers }
+type stalledWatchers struct{ contract.WatchGroup }
 
-func (n stalledNode) Watchers() Watchers { return stalledWatchers{n.Node.Watchers()} }
+func (n stalledNode) NewWatchGroup() contract.WatchGroup {
+	return stalledWatchers{n.Keyspace.NewWatchGroup()}
+}
 
 func (stalledWatchers) Poll() (mvcc.WatchBatch, bool, error) { return mvcc.WatchBatch{}, false, nil }
 
-func (stalledWatchers) Delivered(_, _ int64) bool { return false }
-
-// plainNode has only the methods of the released interfaces.
-type plainNode struct{ Node }
-
-func (n plainNode) Watchers() Watchers { return struct{ Watchers }{n.Node.Watchers()} }
-
-func TestQueriesDoNotWaitForWatchersWithoutProgress(t *testing.T) {
-	run(t, whole, func(e *env) {
-		e.node = adaptBackend(&Config{Node: plainNode{e}}).Node
-		grants := e.takeShared(shortQueue+4, 0)
-		for range 2 {
-			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte("unrelated")})
-			check(e.t, err)
-			began := time.Now()
-			if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); !valid || err != nil || time.Since(began) >= trackerTimeout {
-				e.t.Errorf("valid %v after %v: %v", valid, time.Since(began), err)
-			}
-		}
-	})
-}
+func (stalledWatchers) Delivered(_, _ int64) (ok, later bool) { return false, true }
 
 func TestQueriesBypassAStalledTracker(t *testing.T) {
 	run(t, whole, func(e *env) {
-		e.node = adaptBackend(&Config{Node: stalledNode{e}}).Node
+		e.store = stalledNode{e.store}
 		grants := e.takeShared(shortQueue+4, 0)
 		e.release(grants[0])
 		if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); valid || err != nil {

@@ -11,20 +11,25 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 // refusingStore fails all transactions, and the grants of leases above DefaultTTL. The caller then hangs up.
 type refusingStore struct {
-	contract.LockStore
+	Keyspace
 
 	err    error
 	hangUp func()
 }
 
 func (s refusingStore) Write(ctx context.Context, b contract.Batch) {
+	if _, command := b.Writes[0].Request.(*lockcmd.Command); command {
+		b.Writes[0].Result = &lockcmd.Result{Status: lockcmd.Unsupported} // so that a pair of leases is granted singly
+		return
+	}
 	if _, txn := b.Writes[0].Request.(*pb.TxnRequest); !txn {
-		s.LockStore.Write(ctx, b)
+		s.Keyspace.Write(ctx, b)
 		return
 	}
 	s.hangUp()
@@ -35,11 +40,11 @@ func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, 
 	if r.TTL > DefaultTTL {
 		return nil, s.err
 	}
-	return s.LockStore.LeaseGrant(ctx, r, quota)
+	return s.Keyspace.LeaseGrant(ctx, r, quota)
 }
 
 func TestRefusedCallsLeaveNoLease(t *testing.T) {
-	runUpgrading(t, func(e *env) {
+	runInSteps(t, func(e *env) {
 		e.grant(1)
 		errOf := func(_ any, err error) error { return err }
 		for name, call := range map[string]func(context.Context) error{

@@ -17,7 +17,7 @@ import (
 func runAll(t *testing.T, test func(*env)) {
 	t.Helper()
 	runBoth(t, test)
-	t.Run("during an upgrade", func(t *testing.T) { runUpgrading(t, test) })
+	t.Run("in steps", func(t *testing.T) { runInSteps(t, test) })
 }
 
 // take acquires a lock that must be available.
@@ -170,10 +170,10 @@ func TestFailedCancellationIsReportedAndRetried(t *testing.T) {
 		e.take(&Request{Name: "l", TTL: time.Hour})
 		waiter := e.acquire(&Request{Name: "l", Session: 1, Wait: time.Second})
 		e.stuck.Store(true)
-		time.Sleep(2 * maxDeparture)
+		time.Sleep(2 * MaxDeparture)
 		e.refused(waiter, context.DeadlineExceeded)
 		e.stuck.Store(false)
-		time.Sleep(2 * maxDeparture)
+		time.Sleep(2 * MaxDeparture)
 		e.queued("l", 1)
 	})
 }
@@ -225,7 +225,7 @@ func TestAcquireNeverMovesAHeldLock(t *testing.T) {
 				r.ID = id
 				again, err := e.Acquire(e.ctx(), r)
 				switch {
-				case id == "2" && (e.upgrading || len(e.shards) > 1):
+				case id == "2" && (e.inSteps || len(e.shards) > 1):
 					e.invalid(err, "lease_time_ms")
 				case err != nil || again.Lease != lease.ID:
 					e.t.Errorf("got %+v, %v, want lease %x", again, err, lease.ID)

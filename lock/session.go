@@ -6,9 +6,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/lease"
 )
 
 // Session is a lease that locks share: with its end they end.
@@ -42,7 +42,7 @@ func (s *Service) OpenSessionFor(ctx context.Context, ttl time.Duration, name st
 			r.ID = s.store.LeaseNear([]byte(prefixOf([]byte(name))))
 		}
 		resp, err := s.store.LeaseGrant(ctx, r, contract.WithinQuota)
-		if r.ID != 0 && errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
+		if r.ID != 0 && errors.Is(err, lease.ErrExists) {
 			continue
 		}
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -89,8 +90,8 @@ type waiter struct {
 	ownKey string
 	// tr follows the queue, from join on.
 	tr *tracker
-	// permit is set by subscribe. Only the waiting call uses it.
-	permit contract.Permit
+	// access is set by subscribe. Only the waiting call uses it.
+	access *keyspace.AccessCheck
 	// alone says that the waiter's turn comes when there is nothing before it, whatever
 	// the entries say of themselves.
 	alone bool
@@ -218,7 +219,7 @@ const refusedPause = time.Second
 const only = 1
 
 func (tr *tracker) track(ctx context.Context) error {
-	w := tr.s.node.NewWatchGroup()
+	w := tr.s.store.NewWatchGroup()
 	defer w.Close()
 	for {
 		err := tr.trackFrom(ctx, w)

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 const (
@@ -24,16 +22,16 @@ func trackedBytes(kv *mvccpb.KeyValue) int64 {
 	return int64(2*(len(kv.Key)+len(kv.Value)) + entryOverhead)
 }
 
-// subscribe notifies a waiter of its turn in a queue, and gives it a permit, until leave is called.
+// subscribe notifies a waiter of its turn in a queue, and gives it an access check, until leave is called.
 func (s *Service) subscribe(prefix string, w *waiter) (leave func(), err error) {
 	tr, err := s.acquireTracker(queueID{prefix, w.alone}, w)
 	if err != nil {
 		return nil, err
 	}
 	tr.add(w) // not under s.mu, so that a busy queue delays no other
-	w.permit = s.host.Permit(contract.QueueAccess{Prefix: prefix, Entry: w.key})
+	w.access = s.store.QueueAccess(prefix, w.key)
 	return func() {
-		w.permit.Close()
+		w.access.Close()
 		tr.remove(w)
 		s.releaseTracker(tr, w)
 	}, nil

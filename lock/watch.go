@@ -79,7 +79,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, emit func(
 	o := s.newObserver(ctx, prefix)
 	defer o.close()
 	p := &progress{watchers: o.watchers, emit: func(rev int64, events []Event) error {
-		if err := o.permit.Check(ctx); err != nil { // a progress revision does not pass the observer's check
+		if err := o.access.Check(ctx); err != nil { // a progress revision does not pass the observer's check
 			return err
 		}
 		return emit(rev, events)

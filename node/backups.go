@@ -62,7 +62,7 @@ func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 	if slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT }) {
 		return errors.New("the CORRUPT alarm is raised")
 	}
-	if err := n.rollback.check(ctx); err != nil {
+	if err := n.member.Rollback.Check(ctx); err != nil {
 		return fmt.Errorf("check for a rollback: %w", err)
 	}
 	return n.router.WriteCurrentSnapshot(ctx, w)

@@ -1,10 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"context"
 
-	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/node/compactor"
 	"github.com/latchkey-db/latchkey/node/config"
 )
@@ -19,19 +17,15 @@ func (n *Node) startRetention(c *config.Config) {
 	}
 }
 
-// watchQuota starts the compaction near the quota.
-func (n *Node) watchQuota(c *config.Config) {
-	n.quota = compactor.StartQuota(compactor.QuotaConfig{
-		Store: n.router, Bytes: cmp.Or(c.QuotaBytes, api.DefaultQuotaBytes), Compacts: c.CompactNearQuota,
-		Period: c.CompactionPeriod, Revisions: c.CompactionRevisions, Log: n.log,
-	})
+// measureQuota registers the metrics of the compaction near the quota.
+func (n *Node) measureQuota() {
 	n.metrics.Gauge("store_current_bytes", "Logical size of the current versions and leases, which no compaction can free.", func() float64 {
 		_, current := n.router.Sizes()
 		return float64(current)
 	})
 	n.metrics.Gauge("retention_projected_bytes",
 		"Size that the store reaches at the recent write rate before the retention lets it compact; 0 without a retention or with --compact-near-quota.",
-		func() float64 { return n.quota.Status().ProjectedBytes })
+		func() float64 { return n.member.Quota.Status().ProjectedBytes })
 }
 
 // startShrinker starts returning the space of removed data to the file system.

@@ -29,7 +29,7 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 	c.start(c.machines...)
 	full.setFree(5)
 	until(t, "the withdrawal", func() bool { return len(full.node.replicas.Serving()) == 0 })
-	own := full.node.backend(true).Maintenance
+	own := maintenance{full.node}
 	if err := own.AwaitCaughtUp(t.Context()); !errors.Is(err, errWithdrawn) || own.Status().RaftAppliedIndex == 0 {
 		t.Errorf("readiness: %v; status: %+v", err, own.Status())
 	}

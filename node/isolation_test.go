@@ -117,13 +117,13 @@ func TestDefaultCompactionPassesADeadShard(t *testing.T) {
 		for range 2 {
 			before := m.node.cluster.State().Order.Compacted
 			until(t, "a compaction", func() bool {
-				if !m.node.quota.Status().NearlyFull {
+				if !m.node.member.Quota.Status().NearlyFull {
 					_, _ = m.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: value}) // the loop retries
 				}
 				return m.node.cluster.State().Order.Compacted > before
 			})
-			until(t, "free space", func() bool { return !m.node.quota.Status().NearlyFull })
+			until(t, "free space", func() bool { return !m.node.member.Quota.Status().NearlyFull })
 		}
-		m.node.quota.Close() // so that only the next node compacts
+		m.node.member.Quota.Close() // so that only the next node compacts
 	}
 }

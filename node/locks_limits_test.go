@@ -53,7 +53,7 @@ func TestLockHistoryIsCompactedNearTheQuota(t *testing.T) {
 			if !u.cycle() {
 				t.Fatalf("the store is full after %d cycles", i)
 			}
-			until(t, "history is compacted", func() bool { return !n.quota.Status().NearlyFull })
+			until(t, "history is compacted", func() bool { return !n.member.Quota.Status().NearlyFull })
 		}
 		if retained, _ := n.router.Sizes(); retained < 50000 {
 			t.Errorf("only %d bytes of history were kept", retained)
@@ -161,12 +161,12 @@ func TestThrottleIsArmedWhileCompactionLags(t *testing.T) {
 	u, n := &lockUser{T: t, c: c}, c.machines[0].node
 	view := slices.Collect(maps.Values(n.replicas.Serving()))[0].Store().View()
 	defer view.Close()
-	for !n.quota.Status().NearlyFull {
+	for !n.member.Quota.Status().NearlyFull {
 		u.cycle()
 	}
-	until(t, "the throttle is armed", func() bool { return n.quota.Status().Throttling })
+	until(t, "the throttle is armed", func() bool { return n.member.Quota.Status().Throttling })
 	view.Close()
-	until(t, "the throttle is disarmed", func() bool { return !n.quota.Status().Throttling })
+	until(t, "the throttle is disarmed", func() bool { return !n.member.Quota.Status().Throttling })
 	if size := n.router.DBSize(); size < 120000 || size >= 150000 {
 		t.Errorf("the compaction left %d bytes", size)
 	}

@@ -5,13 +5,10 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,11 +21,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
-	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/node/compactor"
-	"github.com/latchkey-db/latchkey/node/rollback"
 )
 
 var writeModes = map[string]contract.Mode{"single": contract.Single, "grouped": contract.Grouped}
@@ -236,61 +229,4 @@ func TestRulesHoldForSingleAndGroupedCalls(t *testing.T) {
 			})
 		}
 	}
-}
-
-// acceptingStore applies nothing and reports success.
-type acceptingStore struct{ contract.Store }
-
-func (acceptingStore) Write(_ context.Context, b contract.Batch) {
-	for _, w := range b.Writes {
-		w.Result = new(pb.TxnResponse)
-	}
-}
-
-// stuckStore holds two bytes of history, and never finishes a compaction.
-type stuckStore struct{ compactor.Store }
-
-func (stuckStore) DBSize() int64 { return 2 }
-
-func (stuckStore) Reclaimable() int64 { return 2 }
-
-func (stuckStore) Sizes() (retained, current int64) { return 2, 0 }
-
-func (stuckStore) AwaitCompacted(ctx context.Context) (int64, error) {
-	<-ctx.Done()
-	return 0, ctx.Err()
-}
-
-// The API's own checks hide some of the node's, so this test calls the node's store directly.
-func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
-	c, key := newCluster(t, 2), []byte("l/1")
-	c.start(c.machines...)
-	running := c.machines[0].node
-	n := &Node{member: running.member, cluster: running.cluster, alarmBarrier: running.alarmBarrier, quota: running.quota}
-	expect := func(ctx context.Context, name string, single, grouped error) {
-		for side, want := range map[string]error{"single": single, "grouped": grouped} {
-			t.Run(name+"/"+side, func(t *testing.T) {
-				w := &contract.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}}
-				guardedStore{acceptingStore{}, n}.Write(ctx, contract.Batch{Writes: []*contract.Write{w}, Mode: writeModes[side]})
-				if !errors.Is(w.Err, want) || (w.Result == nil) == (want == nil) {
-					t.Errorf("got %v, %v; want %v", w.Result, w.Err, want)
-				}
-			})
-		}
-	}
-	impatient, cancel := context.WithCancel(t.Context())
-	cancel()
-	expect(impatient, "open", nil, nil)
-	n.quota = compactor.StartQuota(compactor.QuotaConfig{Store: stuckStore{}, Bytes: 2, Compacts: true, Log: slog.New(slog.DiscardHandler)})
-	defer n.quota.Close()
-	n.quota.NoteWrite()
-	until(t, "the throttle is armed", func() bool { return n.quota.Status().Throttling })
-	expect(impatient, "throttle", context.Canceled, contract.ForThrottle)
-	n.quota = running.quota
-	n.rollback = rollbackGate{rollback.New(rollback.Config{}), time.Hour}
-	expect(impatient, "rollback", context.Canceled, contract.ForAlarm)
-	n.rollback = rollbackGate{}
-	check(t, errorOf(n.cluster.RaiseAlarm(t.Context(), n.cluster.MemberID(), pb.AlarmType_CORRUPT)))
-	c.named(c.machines[0])
-	expect(t.Context(), "corrupt", mvcc.ErrCorrupt, contract.ForAlarm)
 }

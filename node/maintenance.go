@@ -5,33 +5,11 @@ import (
 	"errors"
 	"slices"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/latchkey-db/latchkey/api"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
-// maintenance completes the router's storage to contract.Maintenance. It guards reads as guardedStore does.
-type maintenance struct {
-	storage contract.Storage
-	node    *Node
-}
-
-// WriteSnapshot writes a backup, unless what this node holds may be wrong.
-func (m maintenance) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
-	if err := m.node.trusted(ctx, contract.Single, false); err != nil {
-		return err
-	}
-	return m.storage.WriteSnapshot(ctx, w)
-}
-
-// ReadOwn reads what this node holds, unless that may be wrong.
-func (m maintenance) ReadOwn(ctx context.Context) error {
-	if err := m.node.trusted(ctx, contract.Single, true); err != nil {
-		return err
-	}
-	return m.storage.ReadOwn(ctx)
-}
+// maintenance implements api.Node.
+type maintenance struct{ node *Node }
 
 // errWithdrawn fails the readiness check, so that Kubernetes evicts no other node while this one cannot complete a quorum.
 var errWithdrawn = errors.New("replicas are catching up, or are paused because the disk is full")
@@ -78,8 +56,8 @@ func (m maintenance) OwnKey() []byte {
 
 // Status tells the node's places in the data shards' logs, added up. The sums of two nodes
 // with the same shards can be compared: one that lags in any log has the lower one.
-func (m maintenance) Status() contract.NodeStatus {
-	var status contract.NodeStatus
+func (m maintenance) Status() api.NodeStatus {
+	var status api.NodeStatus
 	for _, r := range m.node.replicas.Own() {
 		// The applied index first, which the committed one is then not below.
 		status.RaftAppliedIndex += r.Applied()
@@ -97,33 +75,4 @@ func (m maintenance) MoveLeader(ctx context.Context, node uint64) error {
 		return api.ErrNotMoved
 	}
 	return nil
-}
-
-// PeekRevision returns no keys.
-func (m maintenance) PeekRevision() int64 { return m.storage.PeekRevision() }
-
-// ClusterRevision returns no keys.
-func (m maintenance) ClusterRevision(ctx context.Context) (int64, error) {
-	return m.storage.ClusterRevision(ctx)
-}
-
-// Revision returns no keys.
-func (m maintenance) Revision() int64 { return m.storage.Revision() }
-
-// DBSize returns no keys.
-func (m maintenance) DBSize() int64 { return m.storage.DBSize() }
-
-// HashKV is also served by a corrupt node, so that operators can compare the nodes.
-func (m maintenance) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
-	return m.storage.HashKV(ctx, rev)
-}
-
-// Hash is also served by a corrupt node, so that operators can compare the nodes.
-func (m maintenance) Hash(ctx context.Context) (uint32, error) {
-	return m.storage.Hash(ctx)
-}
-
-// Defragment returns no keys.
-func (m maintenance) Defragment(ctx context.Context) error {
-	return m.storage.Defragment(ctx)
 }

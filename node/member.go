@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/identity"
 	"github.com/latchkey-db/latchkey/node/member"
@@ -52,8 +53,10 @@ func (n *Node) newMember(o *Options) (err error) {
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
 		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
-		RollbackChecked: func() bool { return n.rollback.checked() },
-		Limits:          limitsOf(c), Tokens: n.tokens, TokenTTL: c.AuthTokenTTL, Observer: n.metrics, Suspect: n.singledOut, Fail: n.fail, Log: n.log,
+		Backups: n.backups.store, CertificateUsers: c.ClientTLS.ClientCertAuth,
+		Requests:   keyspace.Limits{MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, QuotaBytes: c.QuotaBytes},
+		Compaction: member.Compaction{NearQuota: c.CompactNearQuota, Period: c.CompactionPeriod, Revisions: c.CompactionRevisions},
+		Limits:     limitsOf(c), Tokens: n.tokens, TokenTTL: c.AuthTokenTTL, Observer: n.metrics, Fail: n.fail, Log: n.log,
 	})
 	return err
 }

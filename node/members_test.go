@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -28,22 +29,26 @@ func someSplits() []string {
 }
 
 // changes returns how a node changes the members, as its API does.
-func (n *Node) changes() clusterService {
-	return clusterService{Service: n.member.Service(true), node: n}
+func (n *Node) changes() member.Service {
+	return n.member.Service(true)
 }
 
 // service returns the changes of a node that runs.
-func (c *cluster) service() clusterService {
+func (c *cluster) service() member.Service {
+	c.t.Helper()
+	return c.first().member.Service(!c.lax)
+}
+
+// first returns the first node that runs.
+func (c *cluster) first() *Node {
 	c.t.Helper()
 	for _, m := range c.machines {
 		if m.node != nil {
-			s := m.node.changes()
-			s.Service = m.node.member.Service(!c.lax)
-			return s
+			return m.node
 		}
 	}
 	c.t.Fatal("no node runs")
-	return clusterService{}
+	return nil
 }
 
 // machineFor makes the machine of a member that is added: not started.

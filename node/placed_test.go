@@ -53,7 +53,7 @@ func (c *cluster) moveShard(shardID, from, to uint64) {
 func (c *cluster) write(key, value string, lease int64) {
 	c.t.Helper()
 	until(c.t, "a write", func() bool {
-		_, err := c.service().node.router.Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease})
+		_, err := c.first().router.Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease})
 		return err == nil
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/api"
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // etcd's lock recipes are plain writes.
@@ -24,8 +24,8 @@ func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
 			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
 			check(t, err)
 		}
-		until(t, "history is compacted", func() bool { return !n.quota.Status().NearlyFull })
-		if peak := n.quota.Status().ProjectedBytes; peak != 0 {
+		until(t, "history is compacted", func() bool { return !n.member.Quota.Status().NearlyFull })
+		if peak := n.member.Quota.Status().ProjectedBytes; peak != 0 {
 			t.Errorf("%q: the projected size is %.0f, want 0", policy, peak)
 		}
 	}
@@ -41,7 +41,7 @@ func TestRetentionIsProjected(t *testing.T) {
 		check(t, err)
 		for _, f := range families {
 			if f.GetName() == "latchkey_retention_projected_bytes" {
-				return f.GetMetric()[0].GetGauge().GetValue() > float64(api.DefaultQuotaBytes)
+				return f.GetMetric()[0].GetGauge().GetValue() > float64(keyspace.DefaultQuotaBytes)
 			}
 		}
 		return false

@@ -155,13 +155,13 @@ func TestOutvotedNodeKeepsItsData(t *testing.T) {
 	}
 	c.start(c.machines...)
 	sound := c.machines[2]
-	until(t, "the alarm", sound.node.singledOut)
+	until(t, "the alarm", sound.node.member.SingledOut)
 
 	// Release 1.0 marks an outvoted node. The node must not get a repair even then.
 	sound.node.markDamage(errDamaged)
 	c.stop(sound)
 	c.start(sound)
-	if !sound.log.contains("a CORRUPT alarm is raised") || sound.node.startup.Repairs().Total() != 0 || !sound.node.singledOut() {
+	if !sound.log.contains("a CORRUPT alarm is raised") || sound.node.startup.Repairs().Total() != 0 || !sound.node.member.SingledOut() {
 		t.Errorf("%d repairs, and alarms for %x", sound.node.startup.Repairs().Total(), sound.corrupt())
 	}
 	got, err := sound.node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("z")})

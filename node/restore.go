@@ -21,9 +21,6 @@ import (
 	"github.com/latchkey-db/latchkey/node/startup"
 )
 
-// etcdMarker ends the salt of a cluster that was restored from an etcd snapshot. Nodes that join inherit the salt.
-const etcdMarker = "\x00etcd"
-
 // Restore makes the data directory of a node of a new cluster that begins with a backup, which
 // has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
 // for which it was called otherwise are of different clusters. It reads its copy of the backup through fsys,
@@ -32,7 +29,7 @@ func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datad
 	of.Splits = c.InitialSplits
 	suffix := ""
 	if of.FromEtcd {
-		suffix = etcdMarker
+		suffix = member.EtcdMarker
 	}
 	write, identify, err := startup.PrepareRestore(c, save, of, suffix)
 	if err != nil {

@@ -137,7 +137,7 @@ func TestRollbackIsDetectedLate(t *testing.T) {
 			check(t, os.Symlink(dir, dir)) // a loop fails every access
 			c.start(c.machines...)
 			n, u := c.machines[0].node, &lockUser{T: t, c: c}
-			<-n.rollback.guard.Admitted()
+			<-n.member.Rollback.Admitted()
 			low := u.post(200, "locks/acquire", acquireAsA, "l").num("fencing_token")
 			watchers := n.router.NewWatchGroup()
 			defer watchers.Close()
@@ -145,7 +145,7 @@ func TestRollbackIsDetectedLate(t *testing.T) {
 
 			check(t, os.Symlink(dir+".away", dir+".link"))
 			check(t, os.Rename(dir+".link", dir))
-			until(t, "the check", n.rollback.checked)
+			until(t, "the check", n.member.Rollback.Checked)
 			u.outlivesItsEntry("l", low, successor)
 			until(t, "the end of the watch", func() bool {
 				b, _, _ := watchers.Poll()
@@ -165,7 +165,7 @@ func TestRollingRestartIgnoresAStagingCopy(t *testing.T) {
 	for _, m := range c.machines {
 		c.stop(m)
 		c.start(m)
-		until(t, "the check", m.node.rollback.checked)
+		until(t, "the check", m.node.member.Rollback.Checked)
 		if r := m.node.cluster.State().Cluster.Rollback; r.Revision != 0 {
 			t.Fatalf("%s has recorded %+v", m.name, r)
 		}
@@ -229,7 +229,7 @@ func TestLaggingNodeRecordsNoRollback(t *testing.T) {
 			check(t, err)
 			c.awaitBackupOf(written.Header.Revision)
 			c.start(lagging)
-			check(t, lagging.node.rollback.check(t.Context()))
+			check(t, lagging.node.member.Rollback.Check(t.Context()))
 			if r := lagging.node.cluster.State().Cluster.Rollback; r.Revision != 0 {
 				t.Errorf("the node has recorded %+v", r)
 			}
@@ -245,5 +245,12 @@ func TestRollbackCheckPassesWithAuth(t *testing.T) {
 	enableTwinUser(t, pb.NewAuthClient(m.plainConn(t)))
 	c.stop(m)
 	c.start(m)
-	until(t, "the node admits puts", m.node.rollback.open)
+	until(t, "the node admits puts", func() bool {
+		select {
+		case <-m.node.member.Rollback.Admitted():
+			return true
+		default:
+			return false
+		}
+	})
 }

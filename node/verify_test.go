@@ -132,7 +132,7 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 			if odd.node.writeBackup(t.Context(), io.Discard) == nil {
 				t.Error("the node takes a scheduled backup of corrupt data")
 			}
-			if err := odd.node.backend(true).Maintenance.WriteSnapshot(t.Context(), discardedBackup{io.Discard}); err == nil {
+			if err := odd.node.member.Keyspace.WriteSnapshot(t.Context(), discardedBackup{io.Discard}); err == nil {
 				t.Error("the node makes a backup of what is wrong")
 			}
 

@@ -10,8 +10,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
-var _ contract.ReleasedCommands = (*Router)(nil)
-
 // announcerOf adapts w's optional Announce method, which receives the backup's size in advance. It returns nil if w has none.
 func announcerOf(w io.Writer) backup.Sizer {
 	if sized, ok := w.(announcer); ok {

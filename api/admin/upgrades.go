@@ -87,10 +87,7 @@ func (u *upgrades) askAll(ctx context.Context, announce uint32) *latchkeyv1.Upgr
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		wg.Go(func() {
-			supported, hold, err := c.AskVersion(asking, n.ID, announce)
-			if errors.Is(err, errors.ErrUnsupported) {
-				supported = n.Version // a release without holds announces its own version
-			}
+			supported, hold, _ := c.AskVersion(asking, n.ID, announce) // a member that does not respond is listed with version 0
 			members[i] = &latchkeyv1.MemberVersion{Name: cmp.Or(n.Name, strconv.FormatUint(n.ID, 16)), Supported: supported, Hold: hold}
 		})
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -12,7 +14,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/keyspace/tenant"
+	"github.com/latchkey-db/latchkey/keyspace/validate"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -28,6 +34,21 @@ func TestToStatus(t *testing.T) {
 		text string
 	}
 	table := []row{
+		{validate.ErrEmptyKey, codes.InvalidArgument, "etcdserver: key is not provided"},
+		{validate.ErrEmptyOp, codes.InvalidArgument, "etcdserver: key not found"},
+		{validate.ErrValueProvided, codes.InvalidArgument, "etcdserver: value is provided"},
+		{validate.ErrLeaseProvided, codes.InvalidArgument, "etcdserver: lease is provided"},
+		{validate.ErrTooManyOps, codes.InvalidArgument, "etcdserver: too many operations in txn request"},
+		{validate.ErrDuplicateKey, codes.InvalidArgument, "etcdserver: duplicate key given in txn request"},
+		{validate.ErrInvalidSortOption, codes.InvalidArgument, "etcdserver: invalid sort option"},
+		{validate.ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
+		{keyspace.ErrLeaseTTLTooLarge, codes.OutOfRange, "etcdserver: too large lease TTL"},
+		{validate.ErrStreamSort, codes.Unimplemented, "RangeStream does not support custom sort orders"},
+		{validate.ErrStreamFilter, codes.Unimplemented, "RangeStream does not support revision filters"},
+		{keyspace.ErrNoSpace, codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded"},
+		{keyspace.ErrTokensPending, codes.Unavailable, "etcdserver: no leader"},
+		{keyspace.ErrStopping, codes.Unavailable, "etcdserver: server stopped"},
+
 		{mvcc.ErrCompacted, codes.OutOfRange, "etcdserver: mvcc: required revision has been compacted"},
 		{mvcc.ErrFutureRev, codes.OutOfRange, "etcdserver: mvcc: required revision is a future revision"},
 		{mvcc.ErrKeyNotFound, codes.InvalidArgument, "etcdserver: key not found"},
@@ -121,6 +142,45 @@ func TestToStatus(t *testing.T) {
 	}
 }
 
+// The lock service undoes or keeps a failed request by the keyspace's predicates, and its client by the status. Both must agree.
+func TestPredicatesAgreeWithStatuses(t *testing.T) {
+	// No call on keys or leases returns these.
+	elsewhere := []error{
+		auth.ErrRootUserNotExist, auth.ErrRootRoleNotExist, auth.ErrUserAlreadyExist, auth.ErrUserNotFound, auth.ErrRoleAlreadyExist,
+		auth.ErrRoleNotFound, auth.ErrRoleEmpty, auth.ErrFailed, auth.ErrPermissionNotGiven, auth.ErrRoleNotGranted,
+		auth.ErrPermissionNotGranted, auth.ErrNotEnabled, auth.ErrInvalidManagement, router.ErrIncompleteBackup,
+	}
+	all := []error{
+		nil, context.Canceled, context.DeadlineExceeded, errors.New("disk on fire"),
+		&router.WideError{}, &tenant.ExceededError{}, &diskspace.ShortError{},
+	}
+	for _, s := range sentinels {
+		if text := s.is.Error(); !slices.Contains(elsewhere, s.is) && !strings.HasPrefix(text, "lock: ") && !fromSystem(s.is) {
+			all = append(all, s.is, fmt.Errorf("put key: %w", s.is))
+		}
+	}
+	rejecting := []codes.Code{
+		codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated,
+		codes.ResourceExhausted, codes.FailedPrecondition, codes.Unimplemented,
+	}
+	for _, err := range all {
+		wire := Status(err)
+		overloaded := errors.Is(wire, ErrTooManyRequests)
+		want := [...]bool{
+			slices.Contains(rejecting, status.Code(wire)), overloaded, overloaded || TimedOut(wire) || HTTPStatus(wire) == http.StatusUnauthorized,
+		}
+		if got := [...]bool{keyspace.Rejected(err), keyspace.Overloaded(err), keyspace.Transient(err)}; got != want {
+			t.Errorf("%v: rejected, overloaded and transient are %v, want %v", err, got, want)
+		}
+	}
+}
+
+func fromSystem(err error) bool {
+	return slices.Contains([]error{
+		system.ErrMemberExists, system.ErrPeerURLExists, system.ErrTooManyLearners, system.ErrNotMember, system.ErrNotLearner, system.ErrLearnerBehind,
+	}, err)
+}
+
 // TestOwnStatuses checks the code and text of the services' own errors.
 func TestOwnStatuses(t *testing.T) {
 	for _, tc := range []struct {
@@ -128,18 +188,8 @@ func TestOwnStatuses(t *testing.T) {
 		code codes.Code
 		text string
 	}{
-		{ErrEmptyKey, codes.InvalidArgument, "etcdserver: key is not provided"},
-		{ErrKeyNotFound, codes.InvalidArgument, "etcdserver: key not found"},
-		{ErrValueProvided, codes.InvalidArgument, "etcdserver: value is provided"},
-		{ErrLeaseProvided, codes.InvalidArgument, "etcdserver: lease is provided"},
-		{ErrTooManyOps, codes.InvalidArgument, "etcdserver: too many operations in txn request"},
-		{ErrDuplicateKey, codes.InvalidArgument, "etcdserver: duplicate key given in txn request"},
-		{ErrInvalidSortOption, codes.InvalidArgument, "etcdserver: invalid sort option"},
 		{ErrInvalidClientAPIVersion, codes.InvalidArgument, "etcdserver: invalid client api version"},
-		{ErrRequestTooLarge, codes.InvalidArgument, "etcdserver: request is too large"},
-		{ErrLeaseTTLTooLarge, codes.OutOfRange, "etcdserver: too large lease TTL"},
 		{ErrNoSpace, codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded"},
-		{ErrCorrupt, codes.DataLoss, "etcdserver: corrupt cluster"},
 		{ErrNoLeader, codes.Unavailable, "etcdserver: no leader"},
 		{ErrNotLeader, codes.FailedPrecondition, "etcdserver: not leader"},
 		{ErrStopped, codes.Unavailable, "etcdserver: server stopped"},
@@ -152,8 +202,6 @@ func TestOwnStatuses(t *testing.T) {
 		{ErrDowngradeVersionTarget, codes.InvalidArgument, "etcdserver: invalid downgrade target version"},
 		{ErrLockLost, codes.Unknown, "mutex: session is expired"},
 		{ErrCampaignLost, codes.Unknown, "election: session is expired"},
-		{ErrStreamSort, codes.Unimplemented, "RangeStream does not support custom sort orders"},
-		{ErrStreamFilter, codes.Unimplemented, "RangeStream does not support revision filters"},
 	} {
 		wantStatus(t, tc.err, tc.code, tc.text)
 		if got := Status(tc.err); !errors.Is(got, tc.err) {

@@ -24,13 +24,6 @@ type Users interface {
 	ConfirmUsers(ctx context.Context) (*auth.State, error)
 }
 
-// Tokens is the simple tokens that the system shard stores.
-type Tokens interface {
-	// ExpireToken must precede the rejection of a token. If the token is stored but seems to have expired, it catches
-	// up, and deletes the token unless another node has reported a use. After an error, the token must not be rejected.
-	ExpireToken(ctx context.Context, token string) error
-}
-
 // UserStore is the system shard as the store of users and roles.
 type UserStore interface {
 	UserWriter

@@ -2,7 +2,6 @@ package usage
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -76,12 +75,9 @@ func (s *Service) collectWrites(ctx context.Context, q Query) (report *latchkeyv
 			part, err := s.ask(ctx, node, request{Prefix: q.Prefix, Window: q.Window})
 			mu.Lock()
 			defer mu.Unlock()
-			switch {
-			case errors.Is(err, errors.ErrUnsupported):
-				warn(report, "the writes through %q are missing: it runs an older release", name)
-			case err != nil:
+			if err != nil {
 				warn(report, "the writes through %q are missing: it does not respond", name)
-			default:
+			} else {
 				writes.mergeRanking(part.Writes)
 				users.mergeRanking(part.Users)
 				up[node], report.WindowSeconds = part.WindowSeconds, max(report.WindowSeconds, part.WindowSeconds)
@@ -129,7 +125,7 @@ func (s *Service) collectSizes(ctx context.Context, q Query, shards []Shard, up 
 
 // scanShard returns the scan of the first replica that succeeds, or only a warning.
 func (s *Service) scanShard(ctx context.Context, prefix []byte, shard Shard, up map[uint64]int64) *latchkeyv1.UsageReport {
-	reason := "its nodes are down or run an older release"
+	reason := "its nodes are down"
 	for _, node := range shard.Nodes {
 		if _, ok := up[node]; ok {
 			part, err := s.ask(ctx, node, request{Prefix: prefix, Shard: shard.ID})

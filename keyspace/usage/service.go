@@ -51,7 +51,7 @@ type Config struct {
 	Shards func() []Shard
 	// Replica returns the store from which this node serves a shard, or nil, and whether the replica knows a leader.
 	Replica func(shard uint64) (store Store, led bool)
-	// Call reaches Service.Serve on another node. It returns errors.ErrUnsupported for an older release.
+	// Call reaches Service.Serve on another node.
 	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
 }
 

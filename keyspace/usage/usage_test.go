@@ -113,12 +113,12 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 		time.Sleep(time.Hour)
 		restarted := node(4)
 		s.c.Replica = func(uint64) (Store, bool) { return nil, false } // withdrawn
-		s.c.Nodes = func() map[uint64]string { return map[uint64]string{1: "full", 2: "old", 3: "frozen", 4: "restarted"} }
+		s.c.Nodes = func() map[uint64]string { return map[uint64]string{1: "full", 2: "gone", 3: "frozen", 4: "restarted"} }
 		s.c.Shards = func() []Shard { return []Shard{{ID: 2, Nodes: []uint64{1, 2, 3, 4}}, {ID: 3, Nodes: []uint64{2, 3}}} }
 		s.c.Call = func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 			switch node {
 			case 2:
-				return nil, errors.ErrUnsupported
+				return nil, errors.New("connection refused")
 			case 3:
 				<-ctx.Done()
 				return nil, ctx.Err()
@@ -126,9 +126,9 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 			return restarted.Serve(ctx, request)
 		}
 		const want = `earlier writes through "restarted" are missing: it started 0s ago
-the keys of shard 3 are missing: its nodes are down or run an older release
+the keys of shard 3 are missing: its nodes are down
 the writes through "frozen" are missing: it does not respond
-the writes through "old" are missing: it runs an older release`
+the writes through "gone" are missing: it does not respond`
 		if r, err := s.Report(t.Context(), hour); err != nil || r.Live.Bytes != 7 || strings.Join(r.Warnings, "\n") != want {
 			t.Error(r, err)
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/router/remote"
 )
 
@@ -21,16 +20,16 @@ func (m *Member) shardServer() remote.Server {
 	}
 }
 
-// Answer serves all peer calls. The arguments are those of remote.Server.
-func (m *Member) Answer(waits func(clients []string) []deadlock.Wait, lockMetrics func(batch []byte) error) {
+// Answer serves all peer calls. The argument is that of remote.Server.
+func (m *Member) Answer(lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
-	s.Waits, s.LockMetrics = waits, lockMetrics
+	s.Waits, s.LockMetrics = m.Locks.Waits, lockMetrics
 	s.TakeOver = m.Placement.TakeOver
 	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}
-	s.Quotas, s.RollbackChecked = m.Tenants.Serve, m.c.RollbackChecked
+	s.Quotas, s.RollbackChecked = m.Tenants.Serve, m.checkedRollback
 	s.Usage = m.Usage.Serve
 	m.handle(s)
 }
@@ -58,8 +57,8 @@ func (m *Member) applied(ctx context.Context, node, shardID uint64) (uint64, err
 	return m.Leaders().Applied(ctx, node, shardID)
 }
 
-// PeerCheckedRollback reports whether another member has finished its check for a rollback.
-func (m *Member) PeerCheckedRollback(ctx context.Context) bool {
+// peerCheckedRollback reports whether another member has finished its check for a rollback.
+func (m *Member) peerCheckedRollback(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, min(m.c.Election, time.Second))
 	defer cancel()
 	var checked atomic.Bool
@@ -76,9 +75,7 @@ func (m *Member) PeerCheckedRollback(ctx context.Context) bool {
 	return checked.Load()
 }
 
-// LockPeers returns the other nodes for deadlock detection.
-func (m *Member) LockPeers() lock.Peers { return lockPeers{m} }
-
+// lockPeers is the other nodes for deadlock detection.
 type lockPeers struct{ m *Member }
 
 // Nodes returns the other members.

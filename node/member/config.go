@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/node/keyring"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/placement/vitals"
@@ -62,8 +64,8 @@ type Config struct {
 	FirstRevision func() int64
 	// PreferredLeaders is the leader preference for a cluster that has never had one.
 	PreferredLeaders string
-	// RollbackChecked is that of remote.Server. It is not called before Answer.
-	RollbackChecked func() bool
+	// Backups is the destination that the check for a rollback examines, or nil for a node without one.
+	Backups store.Store
 	// WideWrites allows cross-shard transactions.
 	WideWrites bool
 	// HoldVersion is system.Config.HoldVersion.
@@ -74,14 +76,17 @@ type Config struct {
 
 	// Limits are the sizes of the node's budgets. Zero fields get defaults.
 	Limits budget.Limits
+	// Requests bounds requests and the store.
+	Requests   keyspace.Limits
+	Compaction Compaction
 
-	// Tokens, if not nil, issues and verifies auth tokens. TokenTTL is the TTL of stored tokens; 0 for the default.
+	// Tokens issues and verifies auth tokens. TokenTTL is the TTL of stored tokens; 0 for the default.
 	Tokens   auth.Tokens
 	TokenTTL time.Duration
+	// CertificateUsers is keyspace.Config.CertificateUsers.
+	CertificateUsers bool
 	// Observer, if not nil, observes the data replicas.
 	Observer contract.Observer
-	// Suspect, if not nil, is router.Config.Suspect.
-	Suspect func() bool
 	// Fail receives an error after which the member must stop. It must end the context of the start, and not block.
 	Fail func(error)
 	Log  *slog.Logger

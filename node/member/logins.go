@@ -15,13 +15,13 @@ func (m *Member) Tokens() auth.Tokens {
 	return m.c.Tokens
 }
 
-// TokensPending is api.Config.TokensPending.
+// TokensPending implements keyspace.StoredTokens.
 func (m *Member) TokensPending() bool {
 	_, simple := m.c.Tokens.(*auth.Simple)
 	return simple && !m.acceptsTokens.Load()
 }
 
-// ExpireToken implements contract.Tokens.
+// ExpireToken implements keyspace.StoredTokens.
 func (m *Member) ExpireToken(ctx context.Context, token string) error {
 	return m.Roster.system.Tokens().Expire(ctx, m.Cluster, token)
 }
@@ -44,9 +44,7 @@ func (t storedTokens) Identify(token string, revision uint64) (auth.Identity, bo
 // acceptTokens starts to accept simple tokens. The member must have passed a read barrier of the system shard.
 // It expires stored tokens whatever its own token type, so that they cannot outlast a period with JWTs.
 func (m *Member) acceptTokens() {
-	if m.c.Tokens != nil {
-		m.Cluster.Follow(m.c.Tokens)
-	}
+	m.Cluster.Follow(m.c.Tokens)
 	ttl := m.c.TokenTTL
 	if ttl <= 0 {
 		ttl = auth.DefaultTokenTTL

@@ -16,9 +16,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
+	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/node/bootstrap"
+	"github.com/latchkey-db/latchkey/node/compactor"
+	"github.com/latchkey-db/latchkey/node/rollback"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/router/remote"
@@ -44,10 +48,14 @@ type Member struct {
 	Resharding *placement.Resharder
 	Reporter   *reports.Reporter
 	Placing    *placement.Driver
-	// Router and Tenants are set by StartRouter.
-	Router  *router.Router
-	Tenants *tenant.Enforcer
-	Usage   *usage.Service
+	// These are set by StartRouter. Rollback is nil for a node without backups.
+	Router   *router.Router
+	Tenants  *tenant.Enforcer
+	Usage    *usage.Service
+	Quota    *compactor.Quota
+	Rollback *rollback.Guard
+	Keyspace *keyspace.Keyspace
+	Locks    *lock.Service
 	// Board holds the reports of all nodes.
 	Board reports.Board
 
@@ -61,6 +69,8 @@ type Member struct {
 	syncer        *raft.Syncer
 	logWrites     raft.LogWrites
 	silence       silence
+	// alarmBarrier is set by StartRouter.
+	alarmBarrier *sharedBarrier
 	// acceptsTokens is set by acceptTokens.
 	acceptsTokens atomic.Bool
 	// caughtUp is set once Join has succeeded.
@@ -137,6 +147,10 @@ func (m *Member) Removed() bool { return m.removed.Load() }
 
 // Close stops whatever has started, and closes the network and the hosts. The state store stays open.
 func (m *Member) Close() {
+	if m.Locks != nil {
+		m.Locks.Close()
+		m.Quota.Close()
+	}
 	m.Placement.StopDrivers()
 	m.life.Stop()
 	m.Placement.Close()

@@ -110,21 +110,20 @@ func (m *Member) startData() error {
 	return nil
 }
 
-// StartRouter creates the router. It is called once, after the data replicas have started.
+// StartRouter creates the router, the keyspace and the lock service. It is called once, after the data replicas have started.
 func (m *Member) StartRouter() {
 	m.Router = router.New(router.Config{
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, PeerLeaders: m.Leaders(), Self: m.Roster.self,
 		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
 		PeerHolders: remote.Holders{Mesh: m.Network},
-		Reports:     &m.Board, Election: m.c.Election, Suspect: m.c.Suspect,
+		Reports:     &m.Board, Election: m.c.Election, Suspect: m.SingledOut,
 		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
 	})
 	m.life.Go(m.Router.KeepResolved)
 	m.life.Go(m.saveResolved)
 	m.Placement.Connect(m.Router)
-	m.startTenants()
-	m.startUsage()
+	m.startKeyspace()
 }
 
 // Run starts the background work, and waits until the member may serve clients or ctx ends.

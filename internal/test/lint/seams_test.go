@@ -17,13 +17,13 @@ var foreignMethods = []string{
 	"api/call_request.go",    // gRPC's transport stream
 }
 
-// contextReaders lists the files that read context values. See package contract for what a context may carry.
+// contextReaders lists the files that read context values. See package keyspace for what a context may carry.
 var contextReaders = []string{
 	// The caller's identity.
-	"auth/identity.go", "api/login.go",
+	"auth/identity.go", "keyspace/login.go",
 	// The accounts that pay for the call.
 	"api/call.go", "internal/admission/budget/client.go", "internal/admission/budget/meter.go",
-	"internal/admission/delivery/stream.go", "keyspace/tenant/batch.go",
+	"internal/admission/delivery/stream.go", "keyspace/metered.go", "keyspace/tenant/batch.go",
 	// The connection, which gRPC, net/http and cobra pass to a handler only in its context.
 	"api/exchange.go", "api/watch_relay.go", "api/clientconn/conn.go", "api/clientconn/sniff.go",
 	"api/callmux/call.go", "cmd/command/diagnose.go",
@@ -103,13 +103,13 @@ func TestSideChannelsAreFound(t *testing.T) {
 	const optional = "lock/a.go:1 asserts an optional interface"
 	declared := declaredInterfaces(sources(t))
 	for _, tc := range []struct{ name, code, want string }{
-		{"lock/a.go", "_ = v.(Store)", optional},
+		{"lock/a.go", "_ = v.(Keyspace)", optional},
 		{"lock/a.go", "_ = v.(contract.Reader)", optional},
 		{"lock/a.go", "_ = v.(interface{ Pace() })", optional},
-		{"lock/a.go", "switch v.(type) { case Node: }", optional},
+		{"lock/a.go", "switch v.(type) { case Peers: }", optional},
 		{"lock/a.go", "_ = ctx.Value(key{})", "lock/a.go:1 reads a context value"},
 		{"lock/a.go", "_, _, _ = v.(io.Closer), v.(Grant), v.(interface{ GetKey() []byte })", ""},
-		{"lock/deprecated.go", "_ = v.(Store)", ""},
+		{"lock/deprecated.go", "_ = v.(Keyspace)", ""},
 	} {
 		s, err := parseSource(tc.name, []byte("package lock; func f() { "+tc.code+" }"))
 		if err != nil {

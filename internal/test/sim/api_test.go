@@ -11,15 +11,15 @@ import (
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
-	"github.com/latchkey-db/latchkey/router"
 )
 
-// backend completes a router to api.Maintenance.
-type backend struct{ *router.Router }
+// bareNode is an api.Node without a server process around it.
+type bareNode struct{}
 
-func (backend) Status() api.NodeStatus                   { return api.NodeStatus{} }
-func (backend) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
+func (bareNode) Status() api.NodeStatus                   { return api.NodeStatus{} }
+func (bareNode) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
+func (bareNode) AwaitCaughtUp(context.Context) error      { return nil }
+func (bareNode) OwnKey() []byte                           { return []byte{0} }
 
 // userNames accepts a user's name as a token.
 type userNames struct{ auth.Tokens }
@@ -30,11 +30,10 @@ func (userNames) Identify(token string, revision uint64) (auth.Identity, bool) {
 
 // listenAPI serves the process's gRPC API in memory.
 func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) {
-	c, b := p.node.c, p.router.Backend()
+	c, m := p.node.c, p.member
 	server, err := api.NewServer(api.Config{
-		Budgets: p.member.Budgets, Delivery: p.member.Delivery, ShardsOfRange: p.router.ShardsOfRange,
-		Backend: contract.Backend{Store: b, Leases: b, Watches: b, Users: b, Tokens: p.member}, Maintenance: backend{p.router}, Cluster: p.member.Service(true), Peers: p.member.LockPeers(),
-		Leaders: p.router, ShardOfLease: p.router.ShardOfLease, ShardOfKey: p.router.ShardOfKey, Leaderless: p.router.Leaderless, Stranded: p.router.Stranded, Tokens: userNames{}, DisableGateway: true,
+		Keyspace: m.Keyspace, Locks: m.Locks, Router: m.Router, Cluster: m.Service(true), Node: bareNode{},
+		Budgets: m.Budgets, Delivery: m.Delivery, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
 	})
 	if err != nil {

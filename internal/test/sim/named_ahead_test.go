@@ -16,7 +16,7 @@ import (
 
 // aheadCounted counts what was asked ahead.
 type aheadCounted struct {
-	routed
+	grouping
 
 	asked, proved *atomic.Int64
 }
@@ -25,7 +25,7 @@ func (s aheadCounted) LeaseRenewAhead(ctx context.Context, id int64, key []byte)
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {
 	s.asked.Add(1)
-	ttl, passed, err := s.routed.LeaseRenewAhead(ctx, id, key)
+	ttl, passed, err := s.grouping.LeaseRenewAhead(ctx, id, key)
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		resp, err := passed(ctx, r)
 		if resp != nil {
@@ -122,8 +122,8 @@ type inLine struct {
 func (c *cluster) secondInLine(node uint64, ids []int64) (first inLine, second *later[*lock.Grant], third inLine) {
 	t := c.tb
 	near := c.node(1).locks()
-	store := aheadCounted{routed{c.node(node).router.Backend()}, new(atomic.Int64), new(atomic.Int64)}
-	far := lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store}, Patience: time.Second, Now: time.Now})
+	store := aheadCounted{grouping{c.node(node).member.Keyspace}, new(atomic.Int64), new(atomic.Int64)}
+	far := c.node(node).member.NewLocks(store)
 	t.Cleanup(near.Close)
 	t.Cleanup(far.Close)
 	g, err := waiting(t.Context(), near, ids[0]).wait()
@@ -158,8 +158,8 @@ func TestLockGoesRoundAskedAhead(t *testing.T) {
 		var waits []*later[*lock.Grant]
 		services := make([]*lock.Service, nodes)
 		for i := range services {
-			store := aheadCounted{routed{c.node(uint64(i + 1)).router.Backend()}, asked, proved}
-			services[i] = lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store}, Patience: time.Second, Now: time.Now})
+			store := aheadCounted{grouping{c.node(uint64(i + 1)).member.Keyspace}, asked, proved}
+			services[i] = c.node(uint64(i + 1)).member.NewLocks(store)
 			defer services[i].Close()
 		}
 		for i, id := range ids {

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -24,12 +23,7 @@ func TestDeadlocksUnderFaults(t *testing.T) {
 		t := c.tb
 		services := make([]*lock.Service, nodes)
 		for i := range services {
-			p := c.node(uint64(i + 1))
-			services[i] = lock.New(lock.Config{
-				Backend: contract.LockBackend{Store: routed{p.router.Backend()}, Node: routed{p.router.Backend()}}, Peers: p.member.LockPeers(), Patience: time.Second, Now: time.Now,
-			})
-			p.waits = services[i].Waits
-			defer services[i].Close()
+			services[i] = c.node(uint64(i + 1)).member.Locks
 		}
 		end, stop := context.WithTimeout(t.Context(), testenv.Sized(20*time.Second, 3*time.Minute))
 		defer stop()

@@ -51,7 +51,7 @@ func (c *cluster) pairAt(shard uint64) (id, delay int64) {
 
 // placedLease gives a lock a chosen lease ID. An unrelated grant on the same shard follows each of the lock's.
 type placedLease struct {
-	routed
+	grouping
 	id    int64
 	other func()
 }
@@ -60,7 +60,7 @@ func (s placedLease) LeaseNear([]byte) int64 { return s.id }
 
 func (s placedLease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
 	defer s.other()
-	return s.routed.LeaseGrant(ctx, r, quota)
+	return s.grouping.LeaseGrant(ctx, r, quota)
 }
 
 // delayedLock runs a test in which root holds b/lock, on shard B, with a TTL of 3 s and a lock delay of 5 s.
@@ -74,11 +74,11 @@ func delayedLock(t *testing.T, fn func(c *cluster, locks *lock.Service, g *lock.
 				one.enableUsers(c.tb)
 				id, delay := c.pairAt(home)
 				others := c.leasesAt(home, 20)[10:]
-				store := placedLease{routed{one.router.Backend()}, id, func() {
+				store := placedLease{grouping{one.member.Keyspace}, id, func() {
 					one.grant(c.tb, others[0], 100)
 					others = others[1:]
 				}}
-				locks := lock.New(lock.Config{Backend: contract.LockBackend{Store: store, Node: store.routed}, Patience: time.Second, Now: time.Now})
+				locks := one.member.NewLocks(store)
 				defer locks.Close()
 				g, err := locks.Acquire(one.as(c.tb, auth.Root), &lock.Request{Name: "b/lock", Client: "c", TTL: 3 * time.Second, Delay: 5 * time.Second})
 				if err != nil || g.Lease != id {

@@ -14,58 +14,34 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
-	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// routed is a router as locks stand on it.
-type routed struct{ contract.Router }
-
-// The tests that use routed restore nothing, and run the newest cluster version.
-func (routed) TokenFloor() int64   { return 0 }
-func (routed) KeepsMinimums() bool { return true }
+// grouping is a node's keyspace that sees some lock commands as grouped writes, as those of a lock stream are.
+type grouping struct{ lock.Keyspace }
 
 // Write offers the commands with an even mod revision, which include all new entries, to a group first.
-func (r routed) Write(ctx context.Context, b contract.Batch) {
+func (r grouping) Write(ctx context.Context, b contract.Batch) {
 	w := b.Writes[0]
 	if c, _ := w.Request.(*lockcmd.Command); len(c.GetKey()) > 0 && c.GetModRevision()%2 == 0 {
 		if w.Payload, w.Err = raft.EncodeRequest(c); w.Err == nil {
-			r.Router.Write(ctx, contract.Batch{Writes: b.Writes, Mode: contract.Grouped, Waiting: func() {}})
+			r.Keyspace.Write(ctx, contract.Batch{Writes: b.Writes, Quota: b.Quota, Mode: contract.Grouped, Waiting: func() {}})
 		}
 		if !errors.As(w.Err, new(contract.DeclinedError)) {
 			return
 		}
 		w.Err = nil
 	}
-	r.Router.Write(ctx, b)
+	r.Keyspace.Write(ctx, b)
 }
 
-func (r routed) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {
-	return r.Router.LeaseGrant(ctx, req)
-}
-
-func (r routed) LeaseRenew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
-	resp, err := r.Router.LeaseRenew(ctx, id, nil)
-	if errors.Is(err, lease.ErrNotFound) {
-		return &pb.LeaseKeepAliveResponse{ID: id}, nil
-	}
-	return resp, err
-}
-
-func (r routed) Prove(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return r.Read(auth.With(ctx, auth.Server), contract.Query{Range: req, Consistency: contract.InShard})
-}
-
-// locks returns a service of locks over a node.
-func (p *process) locks() *lock.Service {
-	return lock.New(lock.Config{Backend: contract.LockBackend{Store: routed{p.router.Backend()}, Node: routed{p.router.Backend()}}, Patience: time.Second, Now: time.Now})
-}
+// locks returns a further lock service of a node, which the caller must close.
+func (p *process) locks() *lock.Service { return p.member.NewLocks(grouping{p.member.Keyspace}) }
 
 // A node that was cut off hears of everything late, and in order: first that the client
 // which waits there is the next, then that its lease has ended. Meanwhile somebody else has

@@ -16,7 +16,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -61,27 +60,6 @@ func (p *process) holdLock(ctx context.Context) (*lock.Service, *lock.Grant) {
 		p.node.c.tb.Fatal(err)
 	}
 	return locks, g
-}
-
-func TestRenewalsKeepTheirScopeThroughAReleasedStore(t *testing.T) {
-	withBacklog(t, func(c *cluster) {
-		p := c.node(2)
-		locks := lock.New(lock.Config{
-			Store: struct{ *router.Router }{p.router}, Backend: contract.LockBackend{Node: routed{p.router.Backend()}}, Now: time.Now,
-		})
-		defer locks.Close()
-		g, err := locks.Acquire(c.ctx, &lock.Request{Name: "a/lock", Client: "c", TTL: time.Minute})
-		if err != nil {
-			c.tb.Fatal(err)
-		}
-		defer c.stopApply(2)()
-		if _, err := c.node(1).router.Put(c.ctx, &pb.PutRequest{Key: []byte("a/unrelated")}); err != nil {
-			c.tb.Fatal(err)
-		}
-		if _, err := locks.RenewLock(c.ctx, "a/lock", "c", g.Token, 0); err != nil {
-			c.tb.Errorf("a renewal at a node that does not apply: %v", err)
-		}
-	})
 }
 
 func TestRenewalsPassUnrelatedCommands(t *testing.T) {

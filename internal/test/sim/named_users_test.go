@@ -11,6 +11,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
@@ -58,7 +59,9 @@ func (p *process) as(tb testing.TB, user string) context.Context {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return auth.With(tb.Context(), auth.Identity{User: user, Revision: users.Revision, Known: true})
+	// The keyspace takes the user from the token, and the router from the identity.
+	ctx := metadata.NewIncomingContext(tb.Context(), metadata.Pairs("token", user))
+	return auth.With(ctx, auth.Identity{User: user, Revision: users.Revision, Known: true})
 }
 
 // lag keeps the entries of a shard from a node until it is ended.

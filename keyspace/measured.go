@@ -1,0 +1,97 @@
+package keyspace
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace/validate"
+)
+
+// requestTimes is the latency histogram of requests.
+type requestTimes struct{ seconds *prometheus.HistogramVec }
+
+func newRequestTimes() requestTimes {
+	return requestTimes{prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Namespace: "etcd", Subsystem: "server", Name: "request_duration_seconds",
+		Help:    "Request latency in seconds, by type and success.",
+		Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
+	}, []string{"type", "success"})}
+}
+
+func (t requestTimes) of(kind string, err error) prometheus.Observer {
+	return t.seconds.WithLabelValues(kind, strconv.FormatBool(err == nil))
+}
+
+// since records the latency of a request.
+func (t requestTimes) since(began time.Time, kind string, err error) {
+	t.of(kind, err).Observe(time.Since(began).Seconds())
+}
+
+// timed calls the router and records the latency.
+func timed[Request, Response any](
+	ctx context.Context, t requestTimes, kind string, r Request, call func(context.Context, Request) (Response, error),
+) (Response, error) {
+	began := time.Now()
+	resp, err := call(ctx, r)
+	t.since(began, kind, err)
+	return resp, err
+}
+
+// timedWrite records the latency of each write that is not declined. All writes of a batch have the same type.
+func (k *Keyspace) timedWrite(ctx context.Context, b contract.Batch) {
+	began := time.Now()
+	k.guardedWrite(ctx, b)
+	took, kind := time.Since(began).Seconds(), typeOfWrite(b.Writes[0])
+	succeeded := k.times.of(kind, nil)
+	for _, w := range b.Writes {
+		if w.Err == nil {
+			succeeded.Observe(took)
+		} else if Declined(w.Err) == "" {
+			k.times.of(kind, w.Err).Observe(took)
+		}
+	}
+}
+
+// typeOfWrite returns etcd's label for a write. A lock command counts as a transaction.
+func typeOfWrite(w *contract.Write) string {
+	switch r := w.Request.(type) {
+	case *pb.PutRequest:
+		return "Put"
+	case *pb.DeleteRangeRequest:
+		return "DeleteRange"
+	case *pb.TxnRequest:
+		if validate.IsReadOnly(r) {
+			return "ReadonlyTxn"
+		}
+	}
+	return "Txn"
+}
+
+// timedRead records the latency of range requests and reads of queues, but not of the lock service's peeks and checks of single entries.
+func (k *Keyspace) timedRead(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+	if q.Consistency.Internal() || q.Consistency == contract.InShard && q.Filter == contract.AllKeys {
+		return k.guardedRead(ctx, q)
+	}
+	return timed(ctx, k.times, "Range", q, k.guardedRead)
+}
+
+// changeOf returns etcd's metric label for an auth change.
+func changeOf(r *pb.InternalRaftRequest) string {
+	name := "Unknown"
+	r.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		if f.Message() == nil || f.Message().FullName() == proto.MessageName(r.GetHeader()) {
+			return true
+		}
+		name = strings.TrimSuffix(string(f.Message().Name()), "Request")
+		return false
+	})
+	return name
+}

@@ -1,0 +1,43 @@
+package member
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/node/rollback"
+)
+
+// checkRollback starts the check for a rollback, if the node has backups. It returns a channel that is closed when the node
+// may create keys.
+func (m *Member) checkRollback() <-chan struct{} {
+	if m.c.Backups == nil {
+		checked := make(chan struct{})
+		close(checked)
+		return checked
+	}
+	m.Rollback = rollback.New(rollback.Config{
+		Store: m.c.Backups, Cluster: m.Cluster, Member: m.Cluster.MemberID(), New: m.Founding(), Log: m.log,
+		Confirm: m.alarmBarrier.await, Revision: m.linearizableRevision, PeerChecked: m.peerCheckedRollback,
+	})
+	m.life.Go(m.Rollback.Run)
+	return m.Rollback.Admitted()
+}
+
+// checkedRollback reports whether this node or a peer has finished the check.
+func (m *Member) checkedRollback() bool { return m.Rollback != nil && m.Rollback.Checked() }
+
+// linearizableRevision returns a revision that is at least that of every complete backup. Router.ClusterRevision may
+// be lower on a node without a replica of the only data shard, or on one that has missed a split.
+func (m *Member) linearizableRevision(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, m.c.Timeout, raft.ErrTimeout)
+	defer cancel()
+	if m.Cluster.State().Order.Begun {
+		block, err := m.Cluster.Newest(ctx)
+		return block.Newest, err
+	}
+	resp, err := m.Router.Range(auth.With(ctx, auth.Server), &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	return resp.GetHeader().GetRevision(), err
+}
