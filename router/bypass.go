@@ -8,27 +8,49 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// A node with a slow disk serves its clients from other nodes' replicas. See docs/design/slow-disks.md.
-
-// withBypasses returns the routing for clients, in which the layout's bypassed shards are remote. r.rerouting must be held.
-func (r *routing) withBypasses() *routing {
-	if len(r.layout.Bypassed) == 0 || r.holders == nil {
+// withRemotes adds the shards that other nodes serve to a routing that has only the local ones. It returns the routing
+// for clients, in which the bypassed replicas that are still in the layout are remote too. See docs/design/remote-shards.md.
+func (r *routing) withRemotes(old *routing) *routing {
+	if r.holders == nil {
 		return r
 	}
-	next := *r
-	next.shards = maps.Clone(r.shards)
-	for _, d := range r.local {
-		if !r.layout.Bypassed[d.ShardID()] || !d.Shape().HasShape() {
-			continue
+	standIns := make(map[uint64]dataShard)
+	for _, p := range r.pieces {
+		switch id, d := p.Shard, r.replicaOf(p.Shard); {
+		case r.shards[id] == nil:
+			r.shards[id] = r.remoteFor(old, id)
+		case d != nil && r.layout.Bypassed[id] != 0 && d.Shape().HasShape() && standIns[id] == nil:
+			standIns[id] = r.remoteFor(old, id)
 		}
-		if d.bypass.Load() == nil {
-			s := r.newRemoteShard(r.layout.State, d.ShardID(), d.seen)
-			s.bypassed = d
-			d.bypass.Store(s)
-		}
-		next.shards[d.ShardID()] = d.bypass.Load()
 	}
-	return &next
+	if len(standIns) == 0 {
+		return r
+	}
+	clients := *r
+	clients.shards = maps.Clone(r.shards)
+	maps.Copy(clients.shards, standIns)
+	return &clients
+}
+
+// remoteFor returns the remote shard that serves a shard in r. It keeps that of the old routing if it stands in for the same
+// replica, so that watchers stay open.
+func (r *routing) remoteFor(old *routing, shardID uint64) *remoteShard {
+	bypassed, former := r.replicaOf(shardID), old.replicaOf(shardID)
+	if r.layout.Withdrawn(shardID) && former != nil && former.Shape().HasShape() {
+		bypassed = former // requests in flight may still advance it
+	}
+	if d := old.shards[shardID]; d != nil {
+		if s := d.remote(); s != nil && (s.bypassed == bypassed || bypassed == nil && former == nil) {
+			return s
+		}
+	}
+	seen := old.seenOf(shardID)
+	if bypassed != nil {
+		seen = bypassed.seen
+	}
+	s := r.newRemoteShard(r.layout.State, shardID, seen)
+	s.bypassed = bypassed
+	return s
 }
 
 // seenOf returns a shard's localShard.seen, which is kept when the shard changes between local and remote.

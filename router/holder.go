@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 	watchfeed "github.com/latchkey-db/latchkey/router/feed"
 	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/layout"
 	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -58,7 +59,7 @@ func (h *Holding) Status(shardID uint64) holder.Status {
 func (h servingReplica) status() holder.Status {
 	known := h.d.Leader()
 	s := holder.Status{
-		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()],
+		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()] == layout.SlowDisk,
 		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.Fence().Epoch,
 	}
 	if known.ReplicaID == h.d.ReplicaID() {

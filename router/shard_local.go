@@ -37,8 +37,6 @@ type localShard struct {
 	seen *atomic.Int64
 	// refreshing is set while a request of KeepResolved is in flight.
 	refreshing atomic.Bool
-	// bypass serves clients while the replica is bypassed. It is set at the first bypass and never replaced.
-	bypass atomic.Pointer[remoteShard]
 }
 
 var _ dataShard = (*localShard)(nil)

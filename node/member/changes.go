@@ -184,7 +184,7 @@ func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 func (s Service) shared(id uint64) []placement.Group {
 	state, layout := s.State(), s.member.Replicas.Layout()
 	return slices.DeleteFunc(s.member.groups(), func(g placement.Group) bool {
-		if layout != nil && layout.Withdrawn[g.ShardID()] {
+		if layout != nil && layout.Withdrawn(g.ShardID()) {
 			return true
 		}
 		replica := state.ReplicaOf(g.ShardID(), id)

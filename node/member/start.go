@@ -101,7 +101,7 @@ func (m *Member) startData() error {
 	if err := m.c.MarkJournal(); err != nil {
 		return err
 	}
-	m.Placement.WatchSpace(m.life.Context())
+	m.Placement.StartBypasses(m.life.Context())
 	if err := m.Replicas.Start(); err != nil {
 		return err
 	}

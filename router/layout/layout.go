@@ -10,6 +10,23 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
+// Reason says why a node bypasses a local replica. The zero value means that it does not.
+// See docs/design/remote-shards.md.
+type Reason int
+
+const (
+	// SlowDisk means that the replica is current, but the node's clients should not wait for its disk.
+	SlowDisk Reason = iota + 1
+	// Behind means that the replica is stuck, or is catching up after a pause.
+	Behind
+	// FullDisk means that the replica is paused for lack of disk space, or is about to pause.
+	FullDisk
+)
+
+// Withdraws reports whether the replica may be arbitrarily stale. It then serves nobody, and is missing from Layout.Shards.
+// Any other bypassed replica still serves hashes, backups, reshards and other gateways.
+func (r Reason) Withdraws() bool { return r == Behind || r == FullDisk }
+
 // Layout is one version of the shard map together with the local replicas of its shards. It is
 // immutable.
 type Layout struct {
@@ -18,10 +35,8 @@ type Layout struct {
 	// Shards are the local replicas that the node serves from, by ID. With partial replication, the other
 	// shards of the map are served by other nodes.
 	Shards map[uint64]*shard.Data
-	// Bypassed are the shards whose local replicas this node's own clients should not wait for.
-	Bypassed map[uint64]bool
-	// Withdrawn are the shards whose local replicas are missing from Shards because they are paused or stuck.
-	Withdrawn map[uint64]bool
+	// Bypassed has the shards that this node serves through other nodes although it has a replica, with the reason.
+	Bypassed map[uint64]Reason
 	// Current ends when the node has a newer layout.
 	Current context.Context //nolint:containedctx // its lifetime is the layout's
 	replace context.CancelFunc
@@ -43,6 +58,9 @@ func New(state *system.State, replicas map[uint64]*shard.Data) *Layout {
 func (l *Layout) Matches(state *system.State) bool {
 	return l.State.Cluster.Epoch == state.Cluster.Epoch && l.State.Cluster.Rollback == state.Cluster.Rollback
 }
+
+// Withdrawn reports whether a shard's local replica is bypassed for a reason that withdraws it.
+func (l *Layout) Withdrawn(shardID uint64) bool { return l.Bypassed[shardID].Withdraws() }
 
 // Retire ends l.Current. Only the layout's creator may call it.
 func (l *Layout) Retire() { l.replace() }

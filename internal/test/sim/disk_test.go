@@ -82,7 +82,7 @@ func (ch chaos) fillDisks(w *workload, rnd *rand.Rand) {
 		w.c.setSpace(diskspace.Exhausted, n.id)
 		time.Sleep(time.Duration(20+rnd.IntN(80)) * tick)
 		if p := n.running(); p != nil {
-			w.tb.Logf("node %d has withdrawn %d replicas", n.id, len(p.local.Layout().Withdrawn))
+			w.tb.Logf("node %d bypasses %d replicas", n.id, len(p.local.Layout().Bypassed))
 		}
 		w.c.setSpace(diskspace.Level(rnd.Uint32N(4)), 1+rnd.Uint64N(nodes))
 		time.Sleep(time.Duration(rnd.IntN(20)) * tick)

@@ -151,7 +151,7 @@ func (p *process) outage(span keys.Span) (longest time.Duration) {
 			continue
 		}
 		holders := []*process{p}
-		if layout.Shards[r.Shard] == nil || layout.Bypassed[r.Shard] || hides != nil && hides(p.node.id, r.Shard) {
+		if layout.Shards[r.Shard] == nil || layout.Bypassed[r.Shard] != 0 || hides != nil && hides(p.node.id, r.Shard) {
 			holders = p.node.c.alive()
 		}
 		for _, holder := range holders {

@@ -5,6 +5,8 @@ package sim
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/router/layout"
 )
 
 // A node whose disk hangs loses all its leaderships, including those of shards with nothing to write.
@@ -110,7 +113,7 @@ func (c *cluster) bypass(node uint64, perSync time.Duration) {
 	c.slowDisk(node, perSync)
 	c.node(2).put(c.tb, "a", "old")
 	time.Sleep(8 * time.Second)
-	if len(c.node(node).local.Layout().Bypassed) == 0 {
+	if !slices.Contains(slices.Collect(maps.Values(c.node(node).local.Layout().Bypassed)), layout.SlowDisk) {
 		c.tb.Fatalf("node %d does not bypass its replicas", node)
 	}
 }

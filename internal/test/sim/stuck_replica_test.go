@@ -168,7 +168,7 @@ func TestLagFailsReadinessOnlyAfterAStart(t *testing.T) {
 	withDisks(t, options{splits: fourShards}, func(c *cluster) {
 		check := func(when string, want bool) {
 			p := c.node(3)
-			if withdrawn, got := p.local.Layout().Withdrawn[shardA], p.member.Placement.Recovering(); !withdrawn || got != want {
+			if withdrawn, got := p.local.Layout().Withdrawn(shardA), p.member.Placement.Recovering(); !withdrawn || got != want {
 				c.tb.Errorf("%s: withdrawn %v, recovering %v", when, withdrawn, got)
 			}
 		}

@@ -30,7 +30,7 @@ func (s *Set) publishLocked(state *system.State) {
 	if s.partial(state) {
 		s.publishPartialLocked(state)
 		l := s.Layout()
-		if len(s.withdrawn) == 0 && !slices.ContainsFunc(l.State.Map, func(p shardmap.Piece) bool { return l.Shards[p.Shard] == nil }) {
+		if !s.withdrawsLocked() && !slices.ContainsFunc(l.State.Map, func(p shardmap.Piece) bool { return l.Shards[p.Shard] == nil }) {
 			s.reduced.Store(false)
 		}
 		return
@@ -50,19 +50,29 @@ func (s *Set) publishLocked(state *system.State) {
 // partial reports whether the node may serve some shards from other nodes' replicas.
 func (s *Set) partial(state *system.State) bool { return state.Partial() || s.reduced.Load() }
 
-// Withdraw takes the replicas of some shards out of the layout, and returns all others to it. They keep running, but
-// serve no requests. It may be called before Start. The map must not be changed afterwards.
-func (s *Set) Withdraw(shards map[uint64]bool) {
+// Bypass sets Layout.Bypassed. The replicas that it withdraws keep running, but leave the layout until a later call returns
+// them. It may be called before Start. The map must not be changed afterwards.
+func (s *Set) Bypass(reasons map[uint64]layout.Reason) {
 	s.mu.lock()
 	defer s.mu.unlock()
-	s.withdrawn = shards
-	if len(shards) > 0 {
+	s.bypassed = reasons
+	if s.withdrawsLocked() {
 		s.reduced.Store(true)
 	}
-	if s.Layout() != nil {
-		state, _ := s.c.State()
+	state, _ := s.c.State()
+	switch old := s.Layout(); {
+	case old == nil: // Start publishes the first layout
+	case s.partial(state):
 		s.publishLocked(state)
+	default:
+		// The state may name shards whose replicas have not started yet, and this layout must have them all.
+		s.switchLocked(layout.New(old.State, old.Shards))
 	}
+}
+
+// withdrawsLocked reports whether any replica is withdrawn. s.mu must be held.
+func (s *Set) withdrawsLocked() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.bypassed)), layout.Reason.Withdraws)
 }
 
 // publishPartialLocked publishes the local replicas that are active and not withdrawn, joining or leaving. s.mu
@@ -71,18 +81,14 @@ func (s *Set) publishPartialLocked(state *system.State) {
 	usable := maps.Clone(s.Running())
 	maps.DeleteFunc(usable, func(id uint64, d *shard.Data) bool {
 		replicaID := d.Replica().ReplicaID()
-		return s.withdrawn[id] || !d.Shape().HasShape() || replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
+		return s.bypassed[id].Withdraws() || !d.Shape().HasShape() ||
+			replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
 	})
 	old := s.Layout()
 	if old != nil && s.awaitsTargetsLocked(old.State, state) {
 		state = old.State
 	}
-	next := layout.New(state, usable)
-	if old != nil && old.Matches(state) && maps.Equal(old.Shards, next.Shards) && maps.Equal(old.Withdrawn, s.withdrawn) {
-		next.Retire()
-		return
-	}
-	s.switchLocked(next)
+	s.switchLocked(layout.New(state, usable))
 }
 
 // awaitsTargetsLocked reports whether the node keeps an old map because its own replicas of new shards are
@@ -103,28 +109,13 @@ func (s *Set) awaitsTargetsLocked(old, state *system.State) bool {
 	return time.Now().Before(s.awaitedUntil)
 }
 
-// Bypass sets Layout.Bypassed.
-func (s *Set) Bypass(shardIDs []uint64) {
-	bypassed := make(map[uint64]bool)
-	for _, id := range shardIDs {
-		bypassed[id] = true
-	}
-	if maps.Equal(s.Layout().Bypassed, bypassed) {
+// switchLocked adds the bypasses to a layout and makes it the current one, unless it equals that. s.mu must be held.
+func (s *Set) switchLocked(next *layout.Layout) {
+	next.Bypassed = s.bypassed
+	if old := s.Layout(); old != nil && old.Matches(next.State) && maps.Equal(old.Shards, next.Shards) && maps.Equal(old.Bypassed, next.Bypassed) {
+		next.Retire()
 		return
 	}
-	s.mu.lock()
-	defer s.mu.unlock()
-	next := layout.New(s.Layout().State, s.Layout().Shards)
-	next.Bypassed = bypassed
-	s.switchLocked(next)
-}
-
-// switchLocked makes a layout the current one. If its Bypassed is nil, it inherits that. s.mu must be held.
-func (s *Set) switchLocked(next *layout.Layout) {
-	if old := s.Layout(); old != nil && next.Bypassed == nil {
-		next.Bypassed = old.Bypassed
-	}
-	next.Withdrawn = s.withdrawn
 	if old := s.layout.Swap(next); old != nil {
 		old.Retire()
 	}
@@ -154,7 +145,7 @@ func (s *Set) Groups() map[uint64]*raft.Replica {
 func (s *Set) Own() (own []*raft.Replica) {
 	l := s.Layout()
 	for id, d := range s.Running() {
-		if l.Shards[id] != nil || l.Withdrawn[id] {
+		if l.Shards[id] != nil || l.Withdrawn(id) {
 			own = append(own, d.Replica())
 		}
 	}

@@ -51,7 +51,7 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 // led reports whether the node serves from its replicas of all shards that it holds, and these have leaders.
 func (s *Set) led(state *system.State) bool {
 	for id := range state.Shards {
-		if !state.Active(id) || s.Layout().Withdrawn[id] || !slices.Contains(state.Holders(id), s.c.Self) {
+		if !state.Active(id) || s.Layout().Withdrawn(id) || !slices.Contains(state.Holders(id), s.c.Self) {
 			continue
 		}
 		if d := s.Serving()[id]; d == nil || !hasLeader(d.Replica()) || !d.Replica().Recovered() {

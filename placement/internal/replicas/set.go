@@ -65,8 +65,8 @@ type Set struct {
 	// mu orders changes of running and layout, and protects the fields below.
 	mu     slowMutex
 	others contract.OtherShards
-	// withdrawn is the argument of the last Withdraw.
-	withdrawn map[uint64]bool
+	// bypassed is the argument of the last Bypass.
+	bypassed map[uint64]layout.Reason
 	// stopped sums the counters of the replicas that were stopped.
 	stopped mvcc.Stats
 	// awaitedEpoch is the latest map whose targets the node has waited for, at most until awaitedUntil.

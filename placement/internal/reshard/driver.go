@@ -121,7 +121,7 @@ func (d *Driver) settle(state *system.State, replica *shard.Data) (busy bool) {
 	}
 	replica.Throttle(throttle)
 	switch m := stage.GetReshard(); {
-	case !state.Active(id), d.c.Replicas.Layout().Withdrawn[id]:
+	case !state.Active(id), d.c.Replicas.Layout().Withdrawn(id):
 		return false
 	case stage.GetPhase() == reshardcmd.Stage_PHASE_SEALED:
 		d.stepLater(replica, shard.KindActivate, m)

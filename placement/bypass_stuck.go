@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/layout"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -19,35 +20,35 @@ type lag struct {
 }
 
 // withdrawIfStuck withdraws a replica that cannot keep up with its leader. See docs/design/availability.md.
-func (w *replicaWatch) withdrawIfStuck(state *system.State, r *raft.Replica) {
+func (b *bypasser) withdrawIfStuck(state *system.State, r *raft.Replica) {
 	id := r.ShardID()
-	if w.withdrawals[id] != nil {
-		delete(w.lags, id)
+	if b.withdrawals[id] != nil {
+		delete(b.lags, id)
 		return
 	}
-	report, _ := w.c.Board.Shard(id)
-	l := w.lags[id]
+	report, _ := b.c.Board.Shard(id)
+	l := b.lags[id]
 	l.rounds++
-	if r.Applied() >= l.index || !report.Fresh() || !w.reaches(report.Node) {
+	if r.Applied() >= l.index || !report.Fresh() || !b.reaches(report.Node) {
 		l = lag{index: report.Applied}
 	}
-	w.lags[id] = l
-	if stuck := r.AwaitsSnapshot() || l.rounds > w.roundsIn(maxLag); stuck && w.delaysRequests(state, r) {
-		w.withdrawals[id] = new(withdrawal)
-		w.c.Log.Warn("a replica has fallen behind; other nodes serve its requests until it catches up",
+	b.lags[id] = l
+	if stuck := r.AwaitsSnapshot() || l.rounds > b.roundsIn(maxLag); stuck && b.delaysRequests(state, r) {
+		b.withdrawals[id] = &withdrawal{reason: layout.Behind}
+		b.c.Log.Warn("a replica has fallen behind; other nodes serve its requests until it catches up",
 			slog.Uint64("shard", id), slog.Bool("needs_snapshot", r.AwaitsSnapshot()))
 	}
 }
 
-// owes reports whether a replica has yet to catch up after its start, a pause or a snapshot, and updates w.owed.
-func (w *replicaWatch) owes(r *raft.Replica) bool {
+// owes reports whether a replica has yet to catch up after its start, a pause or a snapshot, and updates b.owed.
+func (b *bypasser) owes(r *raft.Replica) bool {
 	id := r.ShardID()
-	report, _ := w.c.Board.Shard(id)
-	stopped := w.exhausted() || r.AwaitsSnapshot()
-	if _, known := w.owed[id]; report.Fresh() && (stopped || !known) {
-		w.owed[id] = report.Applied
+	report, _ := b.c.Board.Shard(id)
+	stopped := b.exhausted() || r.AwaitsSnapshot()
+	if _, known := b.owed[id]; report.Fresh() && (stopped || !known) {
+		b.owed[id] = report.Applied
 	}
-	index, known := w.owed[id]
+	index, known := b.owed[id]
 	return stopped || !known || r.Applied() < index
 }
 
@@ -56,20 +57,20 @@ func (w *replicaWatch) owes(r *raft.Replica) bool {
 func (s *Service) Recovering() bool { return s.recovering.Load() }
 
 // delaysRequests reports whether requests wait for a follower, although other nodes could serve them.
-func (w *replicaWatch) delaysRequests(state *system.State, r *raft.Replica) bool {
-	layout := w.replicas.Layout()
+func (b *bypasser) delaysRequests(state *system.State, r *raft.Replica) bool {
+	l := b.replicas.Layout()
 	switch id := r.ShardID(); {
-	case w.c.ManualLeaders, layout == nil, layout.Bypassed[id], r.Leader().ReplicaID == r.ReplicaID():
+	case b.c.ManualLeaders, l == nil, b.slow[id], r.Leader().ReplicaID == r.ReplicaID():
 		return false
-	case slices.ContainsFunc(layout.Lacking(), func(id uint64) bool { return !w.missedReshard(state, id) }):
+	case slices.ContainsFunc(l.Lacking(), func(id uint64) bool { return !b.missedReshard(state, id) }):
 		return false // a new member serves nothing until it has its data
 	default:
 		// Without a replication factor, the node keeps its old shard map until the new shards have their data.
-		return layout.Shards[id] != nil || !state.Partial()
+		return l.Shards[id] != nil || !state.Partial()
 	}
 }
 
 // missedReshard reports whether a local replica without data was created by a split or merge.
-func (w *replicaWatch) missedReshard(state *system.State, shardID uint64) bool {
-	return !state.Initial(shardID) && state.Shards[shardID].Born[state.ReplicaOf(shardID, w.c.Self)] != 0
+func (b *bypasser) missedReshard(state *system.State, shardID uint64) bool {
+	return !state.Initial(shardID) && state.Shards[shardID].Born[state.ReplicaOf(shardID, b.c.Self)] != 0
 }
