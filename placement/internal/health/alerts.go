@@ -136,7 +136,7 @@ func (c *checking) checkBackups() {
 	if failures >= manyFailedBackups {
 		c.warnings.add(fmt.Sprintf("%.0f attempts to take or prune backups failed in the last 6 hours", failures), "the log of the system shard's leader has the cause")
 	}
-	// Only the leader lists the backups. It may be down, or run a release without vitals.
+	// Only the leader lists the backups. It may be down, or still be starting.
 	if interval == 0 || len(leaders) == 0 || age <= 2*interval {
 		return
 	}

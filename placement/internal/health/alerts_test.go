@@ -187,7 +187,7 @@ func TestSeverityOfAlerts(t *testing.T) {
 		"no backup":                {[]func(Survey){none}, 1, 0},
 		"the first backup runs":    {[]func(Survey){none, justStarted}, 0, 1},
 		"the first backup failed":  {[]func(Survey){none, justStarted, reads(vitals.BackupFailures, "", series{Increase: 1})}, 1, 0},
-		"the leader is older":      {[]func(Survey){none, reads(vitals.IsLeader, "", series{})}, 0, 0},
+		"the leader is starting":   {[]func(Survey){none, reads(vitals.IsLeader, "", series{})}, 0, 0},
 		"a backup is just overdue": {[]func(Survey){reads(vitals.BackupAge, "", series{Value: 7201})}, 0, 1},
 		"a burst of failures":      {[]func(Survey){reads(vitals.Acquires, "failed", series{Increase: 50})}, 0, 1},
 		"no quota":                 {[]func(Survey){reads(vitals.Quota, "", series{Value: -1})}, 0, 0},

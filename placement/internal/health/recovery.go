@@ -44,7 +44,7 @@ func (c *checking) checkPreconditions(name string, r vitals.Report) {
 	}
 }
 
-// checkRecoverySettings compares the nodes that export a setting. Release 1.0 exports none.
+// checkRecoverySettings compares the nodes that export a setting. A node that is starting exports none.
 func (c *checking) checkRecoverySettings() {
 	for _, setting := range []struct{ label, text string }{
 		{vitals.AutoJoin, "--initial-cluster-state=auto, so some could not rejoin by themselves"},
