@@ -9,59 +9,63 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
-// memberOp is what is done to a member. The numbers are in the log for ever.
+// memberOp is the type of a memberCommand. The numbers are stored in the log and must never change.
 type memberOp uint8
 
 const (
-	// opAdd takes a member in, whose node is yet to start; it votes later, or is a learner.
+	// opAdd adds a member whose node has not started yet. It becomes a voter later, unless it is a
+	// learner.
 	opAdd memberOp = 1
 	// opJoin binds a member to the data directory that its node is started with, and gives it replicas.
 	opJoin memberOp = 2
-	// opPromote makes a learner a member that votes.
+	// opPromote makes a learner a voter.
 	opPromote memberOp = 3
-	// opUpdate changes where a member is reached.
+	// opUpdate changes a member's peer URLs.
 	opUpdate memberOp = 4
-	// opRemove begins to remove a member; one that has no replicas is gone at once.
+	// opRemove starts the removal of a member. A member without replicas is removed at once.
 	opRemove memberOp = 5
-	// opGone says that a member that is removed has no replicas any more.
+	// opGone completes the removal of a member that has no replicas left.
 	opGone memberOp = 6
 )
 
-// memberCommand changes the members. Its result is "", or the text of the error that says why it
-// changed nothing.
+// memberCommand changes the membership. Its result is "", or the text of the error that rejected
+// it.
 type memberCommand struct {
 	Op memberOp `json:"op"`
-	// ID names the member, but for opJoin, which finds it by its peer URLs.
+	// ID identifies the member. opJoin finds the member by its peer URLs instead.
 	ID       uint64   `json:"id,omitempty"`
 	PeerURLs []string `json:"peer_urls,omitempty"`
 	Learner  bool     `json:"learner,omitempty"`
-	// Instance is that of the joining node's data directory, and Version the newest cluster version that
-	// its program speaks.
+	// Instance is the joining node's data directory ID, and Version the highest cluster version that
+	// its binary supports.
 	Instance string `json:"instance,omitempty"`
 	Version  uint32 `json:"version,omitempty"`
-	// Judged is the version of the members (ClusterRecord.Members) that the change was judged by: it
-	// does not apply to others. 0 stands for a change that was judged by nothing but what apply looks at.
+	// Judged is the ClusterRecord.Members that the change was validated against. The change is
+	// rejected if that has changed since. With 0, only the checks at apply time count.
 	Judged uint64 `json:"judged,omitempty"`
 }
 
-// The reasons for which a change of members changed nothing. Apply gives most of them; whoever judges a change before gives
-// ErrNotStarted, ErrUnhealthy, ErrCannotDrain and ErrLearnerBehind.
+// The reasons for rejecting a membership change. Most come from applying it. ErrNotStarted,
+// ErrUnhealthy, ErrCannotDrain and ErrLearnerBehind come from the validation that precedes the
+// proposal.
 var (
-	// ErrMemberExists is returned for a member that is there, or was: ids are never used again.
+	// ErrMemberExists is returned for the ID of a current or former member. IDs are never reused.
 	ErrMemberExists = errors.New("system: member exists")
 	// ErrPeerURLExists is returned for a peer URL that is another member's.
 	ErrPeerURLExists = errors.New("system: peer URL is another member's")
-	// ErrTooManyLearners is returned where there is a learner already.
+	// ErrTooManyLearners is returned if the cluster already has a learner.
 	ErrTooManyLearners = errors.New("system: too many learners")
-	// ErrNotLearner is returned for a member that is to be promoted and is no learner.
+	// ErrNotLearner is returned for the promotion of a member that is not a learner.
 	ErrNotLearner = errors.New("member is no learner")
-	// ErrFirstMember is returned for a node that joins where one of the cluster's first members is yet to start.
+	// ErrFirstMember is returned if a node tries to join as an initial member that has not started
+	// yet.
 	ErrFirstMember = errors.New("it is one of the cluster's first members: start it with --initial-cluster-state=new")
-	// ErrMembersChanged is returned for a change that was judged by other members: it is to be judged anew.
+	// ErrMembersChanged is returned if the membership has changed since the change was validated. The
+	// caller must validate it again.
 	ErrMembersChanged = errors.New("system: the members have changed")
-	// ErrNotStarted is returned where too few members have started for the change.
+	// ErrNotStarted is returned if too few members have started for the change.
 	ErrNotStarted = errors.New("too few members have started")
-	// ErrUnhealthy is returned where too few members are there and have caught up for the change.
+	// ErrUnhealthy is returned if too few members are reachable and up to date for the change.
 	ErrUnhealthy = errors.New("system: too few members are there")
 	// ErrCannotDrain is returned for the removal of a member whose data replicas cannot be moved away now.
 	ErrCannotDrain = errors.New("cannot move the member's replicas")
@@ -71,7 +75,7 @@ var (
 	ErrRemoved = errors.New("system: the member has been removed")
 	// ErrLearnerBehind is returned for a learner that has not caught up.
 	ErrLearnerBehind = errors.New("system: learner has not caught up")
-	// ErrOldProgram is returned for a node that joins with a program that does not speak the cluster version.
+	// ErrOldProgram is returned for a joining node whose binary does not support the cluster version.
 	ErrOldProgram = errors.New("the node's program is older than what the cluster's nodes have agreed on: start a newer one")
 )
 
@@ -82,10 +86,10 @@ var memberReasons = []error{
 	ErrFirstMember, ErrTooFewNodes,
 }
 
-// maxLearners is etcd's.
+// maxLearners is the same limit as in etcd.
 const maxLearners = 1
 
-// members applies a change of the members.
+// members applies a memberCommand.
 func (r *run) members(payload []byte) (string, error) {
 	var p memberCommand
 	if err := decode(payload, &p); err != nil {
@@ -139,7 +143,7 @@ func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	return "", r.followAnnouncements(s)
 }
 
-// refuses returns why a change of members is not made, nil if it is. n is the member that it concerns.
+// refuses returns the reason for rejecting a membership change, or nil. n is the affected member.
 func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 	_, removed := s.Removed[p.ID]
 	switch {
@@ -177,9 +181,9 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 	return nil
 }
 
-// Admits judges a node that comes with the instance of its data directory: it returns ErrRemoved for one whose member was
-// removed, ErrInstance for one that was a member with another directory, which may have voted and does not know it any
-// more, and ErrNotMember for any other that the record does not know.
+// Admits checks a node and its data directory ID against the membership. It returns ErrRemoved if
+// the member was removed, and ErrNotMember if it is unknown. It returns ErrInstance if the member
+// is bound to another data directory: such a node may have cast votes that it no longer remembers.
 func (s *State) Admits(node uint64, instance string) error {
 	_, removed := s.Removed[node]
 	known, ok := s.Nodes[node]
@@ -194,7 +198,7 @@ func (s *State) Admits(node uint64, instance string) error {
 	return nil
 }
 
-// memberAt returns the member that is reached at some peer URLs, which are in etcd's order.
+// memberAt returns the member with these peer URLs, which must be sorted as in etcd.
 func (s *State) memberAt(urls []string) (NodeRecord, bool) {
 	for _, n := range s.Nodes {
 		if !n.Replaced && slices.Equal(n.PeerURLs, urls) {
@@ -204,8 +208,9 @@ func (s *State) memberAt(urls []string) (NodeRecord, bool) {
 	return NodeRecord{}, false
 }
 
-// addReplicas gives a node a replica of each shard, unless it has them. They have the same id in all, which is
-// never used again. With a replication factor it gets only a replica of the system shard.
+// addReplicas gives a node a replica of each shard, unless it has them. The replicas share one
+// replica ID, which is never reused. With a replication factor it gets only a replica of the system
+// shard.
 func (r *run) addReplicas(s *State, node uint64) {
 	if s.System.replicaOn(node) != 0 {
 		return
@@ -230,7 +235,7 @@ func (r *run) addReplicas(s *State, node uint64) {
 	}
 }
 
-// forget takes a member out for ever.
+// forget removes a member permanently.
 func (r *run) forget(s *State, node uint64) {
 	drop := func(h ShardRecord) ShardRecord {
 		if id := h.replicaOn(node); id != 0 {
@@ -261,7 +266,8 @@ func (h ShardRecord) replicaOn(node uint64) uint64 {
 	return 0
 }
 
-// Shard returns the record of a shard, that of the system shard among them; the zero value for none.
+// Shard returns the record of a data shard or of the system shard, or the zero value if the shard
+// is unknown.
 func (s *State) Shard(id uint64) ShardRecord {
 	if id == shardmap.SystemShard {
 		return s.System
@@ -275,7 +281,8 @@ func (s *State) Shard(id uint64) ShardRecord {
 // ReplicaOf returns the id of a shard's replica on a node, 0 for none.
 func (s *State) ReplicaOf(shardID, node uint64) uint64 { return s.Shard(shardID).replicaOn(node) }
 
-// Voters returns the members that vote, or will when their replicas have caught up, and stay, by id.
+// Voters returns the members that vote, or will once their replicas have caught up, ordered by ID.
+// It omits members that are leaving.
 func (s *State) Voters() []NodeRecord {
 	return slices.DeleteFunc(s.SortedNodes(), func(n NodeRecord) bool { return n.Learner || n.Leaving || n.Instance == "" })
 }

@@ -50,7 +50,8 @@ func (s *State) MayVote(shardID, node uint64) bool {
 	return !n.Learner && (!n.Standby || shardID != shardmap.SystemShard)
 }
 
-// VotersOf returns the holders of a shard that may lead it: those that have started and are not leaving.
+// VotersOf returns the nodes that store a shard and may lead it: those among Holders that have
+// started and are not leaving.
 func (s *State) VotersOf(shardID uint64) []uint64 {
 	return slices.DeleteFunc(s.Holders(shardID), func(node uint64) bool { return s.Nodes[node].Leaving || s.Nodes[node].Instance == "" })
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 )
 
-// Restore writes users, roles and an order of revisions that was begun elsewhere, where no
-// system shard has been opened yet. A cluster that is made from there on goes on with them.
+// Restore writes the users, roles and revision order of a backup, before the system shard is first
+// opened. A cluster that is then bootstrapped on this state continues with them.
 func Restore(b *pebble.Batch, prefix []byte, users *auth.State, order OrderRecord) error {
 	out := records{b: b, prefix: prefix}
 	out.set(orderKey(), order)

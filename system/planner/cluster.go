@@ -68,7 +68,8 @@ type Shard struct {
 	AutoSplit bool
 	// Holders are the nodes with a replica that votes and stays, and Learners the learner nodes with a replica.
 	Holders, Learners []uint64
-	// Leader is 0 if no leader reports. Healthy are the holders that lead or follow without delay.
+	// Leader is 0 if no leader reports. Healthy are those of Holders that lead or follow without
+	// delay.
 	Leader  uint64
 	Healthy []uint64
 	Move    Move
@@ -109,7 +110,7 @@ func (s *Shard) pinned() bool {
 	return s.Move.Manual && !s.Move.Cancelled && (s.Move.Recent || s.Move.Running)
 }
 
-// after returns the holders that the shard has when its running move has ended.
+// after returns the nodes that store the shard once its running move has ended.
 func (s *Shard) after() []uint64 {
 	if m := s.Move; m.Running && !m.Cancelled {
 		return replaced(s.Holders, m.From, m.To)

@@ -78,7 +78,8 @@ func (p *planning) clusters() [][]uint64 {
 	for i, n := range p.usable {
 		groups[i] = []uint64{n}
 	}
-	// Common sets of holders go first. A shard that has just moved may be between two copysets.
+	// Sets of nodes that store many shards go first. A shard that has just moved may be between two
+	// copysets.
 	type evidence struct{ stable, all int }
 	votes := make(map[*placed]evidence, len(p.shards))
 	for _, s := range p.shards {
