@@ -8,22 +8,22 @@ import (
 )
 
 const (
-	// maxTicks is how far one firing moves the clock at most.
+	// maxTicks is the most that one call of Advance moves the clock.
 	maxTicks = 2
-	// graceTicks is for how long nothing ends after a late firing.
+	// graceTicks is the length of the grace period after a late Advance, in which no lease expires.
 	graceTicks = 3
-	// minAgingTicks bounds how small a remainder is worth logging.
+	// minAgingTicks is the shortest remaining time that is worth a checkpoint.
 	minAgingTicks = 5
-	// inheritedPart and inheritedSilence say how soon a lease that was there before the
-	// term is logged as aging: after this part of its TTL, or this time, if it has been
-	// silent since the term began; then each time its silence has grown by half. So two
-	// thirds of a term count at the least, and leaders that change faster than half a TTL
-	// don't keep a dead lease for ever.
+	// inheritedPart and inheritedSilence schedule the first checkpoint of a lease from an earlier
+	// term that has not been renewed in this one. It is due after 1/inheritedPart of the TTL or after
+	// inheritedSilence, whichever is shorter. Another follows each time the idle time has grown by
+	// half. So at least two thirds of a term count against the lease, and a dead lease expires even
+	// if leaders change more often than every half TTL.
 	inheritedPart    = 8
 	inheritedSilence = 5 * time.Second
 )
 
-// Status is what a renewal found.
+// Status is the outcome of a renewal.
 type Status uint8
 
 const (
@@ -31,15 +31,15 @@ const (
 	Unknown Status = iota + 1
 	// Live says that the lease was renewed.
 	Live
-	// Aged says that the lease was renewed, but that a remainder may be in the
-	// log: "fresh" must be applied behind it before the renewal is answered.
+	// Aged says that the lease was renewed, but the log may have a checkpoint for it. An entry that
+	// clears the checkpoint must apply before the renewal is acknowledged.
 	Aged
-	// Ending says that the end of the lease is under way. Nothing was renewed; the
-	// outcome decides.
+	// Ending says that the lease's expiry or revocation is in flight. The lease was not renewed, and
+	// the outcome of that command decides the response.
 	Ending
 )
 
-// String returns the standing as a word.
+// String returns the name of the status.
 func (s Status) String() string {
 	switch s {
 	case Unknown:
@@ -54,36 +54,35 @@ func (s Status) String() string {
 	return "invalid"
 }
 
-// Renewal is the answer to Renew.
+// Renewal is the result of Renew.
 type Renewal struct {
 	Status Status
-	// Mark names the remainder that an Aged lease has in the log, for Fresh.
+	// Mark identifies the latest checkpoint of an Aged lease. Pass it to Fresh.
 	Mark uint32
 }
 
-// Aging is what remains of a lease that has been silent.
+// Aging is a lease checkpoint: the remaining time of a lease that has not been renewed for a while.
 type Aging struct {
 	ID        int64
 	Remaining time.Duration
 }
 
-// Clock keeps the deadlines of the leases whose shard this node leads. It is
-// made anew for each term. It is not safe for concurrent use: the leader's
-// mutex guards it.
+// Clock keeps the deadlines of the leases whose shard this node leads. It is reset for each term.
+// It is not safe for concurrent use: the leader's mutex protects it.
 //
-// Every now is the caller's monotonic reading. Readings may come a little out of
-// order, as they do when they are taken before the mutex; a late one counts as
-// the newest seen by Advance, never as time gone backwards.
+// Each now argument is a reading of the caller's monotonic clock. Readings may arrive slightly out
+// of order, because callers take them before they lock the mutex. An older reading counts as the
+// newest one that Advance has seen, so time never goes backwards.
 type Clock struct {
 	tick time.Duration
 
-	// fired is the reading of the last firing.
+	// fired is the reading passed to the last Advance.
 	fired time.Duration
-	// time is the clock's own time at the last firing, 0 at Start.
+	// time is the clock's own time at the last Advance, 0 at Start.
 	//
 	// Invariant: it grows by no more than fired does.
 	time time.Duration
-	// quiet is the moment of the clock's own time before which nothing ends.
+	// quiet is the end of the grace period, in the clock's own time. No lease expires before it.
 	quiet time.Duration
 
 	timers *idMap[timer]
@@ -103,9 +102,9 @@ func NewClock(tick time.Duration) *Clock {
 	}
 }
 
-// Start begins a term: it forgets every lease and sets the clock for those of
-// records. Each has its full TTL from now, or its logged remainder if it is
-// aging. A lease that is ending has no deadline and is never due.
+// Start begins a term: it replaces all leases with those of records. Each gets its full TTL from
+// now, or the remaining time of its checkpoint if it has one. A lease that is ending has no
+// deadline and is never due.
 func (c *Clock) Start(now time.Duration, records []Record) {
 	c.reset(now, len(records))
 	for _, r := range records {
@@ -151,8 +150,8 @@ func (c *Clock) inherit(r Record) {
 	c.schedule(pos)
 }
 
-// Advance is a firing: it moves the clock up to now, by two ticks at most. A
-// firing that comes later than that opens a grace of a few ticks.
+// Advance moves the clock forward to now, but by at most two ticks. If more time has passed since
+// the last call, it starts a grace period of a few ticks.
 func (c *Clock) Advance(now time.Duration) {
 	if now <= c.fired {
 		return
@@ -164,14 +163,14 @@ func (c *Clock) Advance(now time.Duration) {
 	}
 }
 
-// Grant sets the clock for a new lease with a TTL of ttl seconds.
+// Grant starts the timer of a new lease with a TTL of ttl seconds.
 func (c *Clock) Grant(now time.Duration, id, ttl int64) {
 	pos, _ := c.add(id, ttl)
 	c.renew(now, pos)
 }
 
-// Renew gives lease id its full TTL from now, unless its end is under way. The
-// answer to a client must wait for what the Renewal says.
+// Renew gives lease id its full TTL from now, unless it is ending. The Renewal says what the
+// response to the client must wait for.
 func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 	pos, t := c.find(id)
 	switch {
@@ -187,16 +186,16 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 	return Renewal{Status: Live}
 }
 
-// Fresh says that "fresh" was applied for lease id. mark is what Renew returned
-// before it was proposed: a remainder that was handed out since then stands
-// behind it, and the lease stays aged.
+// Fresh records that an entry that clears the checkpoint of lease id has applied. mark is what
+// Renew returned before that entry was proposed. If AgingDue has returned the lease since then, the
+// new checkpoint follows that entry in the log, so the lease stays checkpointed.
 func (c *Clock) Fresh(id int64, mark uint32) {
 	if t := c.timers.get(id); t != nil && t.mark() == mark {
 		t.unset(timerAged)
 	}
 }
 
-// Remove takes leases off the clock: they are gone. Unknown ids are ignored.
+// Remove deletes the timers of leases that no longer exist. Unknown IDs are ignored.
 func (c *Clock) Remove(ids ...int64) {
 	for _, id := range ids {
 		pos, t := c.find(id)
@@ -213,9 +212,9 @@ func (c *Clock) Remove(ids ...int64) {
 	}
 }
 
-// Due returns up to limit leases whose time has passed, longest overdue first,
-// and marks their end as under way. The caller proposes it and then calls either
-// Remove or Withdraw. During a grace nothing is due.
+// Due returns up to limit leases whose deadline has passed, earliest deadline first, and marks them
+// as ending. The caller proposes their expiry and then calls either Remove or Withdraw. During a
+// grace period nothing is due.
 func (c *Clock) Due(limit int) []int64 {
 	if c.time < c.quiet {
 		return nil
@@ -238,7 +237,8 @@ func (c *Clock) Due(limit int) []int64 {
 	return due
 }
 
-// CountDue returns how many leases Due would return now, limit at the most, or more.
+// CountDue returns an upper bound of the number of leases that Due(limit) would return now. It is
+// at most limit.
 func (c *Clock) CountDue(limit int) int {
 	if c.time < c.quiet {
 		return 0
@@ -246,15 +246,14 @@ func (c *Clock) CountDue(limit int) int {
 	return c.ends.countUpTo(c.time, limit)
 }
 
-// MayBeDue reports whether Due may return something now. False is certain.
+// MayBeDue reports whether Due may return a lease now. It has no false negatives.
 func (c *Clock) MayBeDue() bool { return c.time >= c.quiet && c.ends.reached(c.time) }
 
-// MayBeAging reports whether AgingDue may return something now. False is
-// certain.
+// MayBeAging reports whether AgingDue may return a lease now. It has no false negatives.
 func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.ages.reached(c.time) }
 
-// Withdraw says that the end of lease id never applies. The lease is live again
-// and at once due, unless it is renewed first.
+// Withdraw records that the proposed expiry of lease id will never apply. The lease is live again,
+// and is due at once unless it is renewed first.
 func (c *Clock) Withdraw(id int64) {
 	pos, t := c.find(id)
 	if t == nil || !t.is(timerEnding) {
@@ -262,11 +261,12 @@ func (c *Clock) Withdraw(id int64) {
 	}
 	t.unset(timerEnding)
 	c.schedule(pos)
-	// It goes after the leases that are due by now, so that those which cannot end do not starve them.
+	// Queue it after the leases that are already due, so that leases whose expiry keeps failing do
+	// not starve them.
 	c.ends.refile(t, max(t.deadline, c.time))
 }
 
-// End says that the end of lease id is decided: it is never due any more.
+// End records that the end of lease id is decided. The lease is never due again.
 func (c *Clock) End(id int64) {
 	t := c.timers.get(id)
 	if t == nil {
@@ -277,16 +277,17 @@ func (c *Clock) End(id int64) {
 	c.ages.remove(t)
 }
 
-// Ending reports whether the end of lease id is under way.
+// Ending reports whether the expiry or revocation of lease id is in flight or decided.
 func (c *Clock) Ending(id int64) bool {
 	t := c.timers.get(id)
 	return t != nil && t.is(timerEnding)
 }
 
-// AgingDue returns up to limit leases that should be logged as aging: silent for
-// half their TTL, and again each time what remains has halved, down to five ticks;
-// those that have been silent since the term began earlier, as inheritedPart says. From here on they count as aged, for the caller proposes the remainders.
-// During a grace there are none.
+// AgingDue returns up to limit leases that need a checkpoint. A lease needs one after half its TTL
+// without a renewal, and again each time its remaining time has halved, down to five ticks. A lease
+// that has not been renewed in this term needs one earlier; see inheritedPart. The returned leases
+// count as checkpointed from now on, because the caller proposes their checkpoints. During a grace
+// period it returns none.
 func (c *Clock) AgingDue(limit int) []Aging {
 	if c.time < c.quiet {
 		return nil
@@ -317,8 +318,8 @@ func (c *Clock) AgingDue(limit int) []Aging {
 	return aging
 }
 
-// Remaining returns how long lease id still has, at least 0, and whether it is
-// there.
+// Remaining returns the remaining time of lease id, which is never negative, and whether the lease
+// exists.
 func (c *Clock) Remaining(now time.Duration, id int64) (time.Duration, bool) {
 	t := c.timers.get(id)
 	if t == nil {
@@ -327,7 +328,7 @@ func (c *Clock) Remaining(now time.Duration, id int64) (time.Duration, bool) {
 	return max(0, t.deadline-c.at(now)), true
 }
 
-// Overdue returns how long before the last firing the deadline of lease id passed, or 0.
+// Overdue returns how long before the last Advance the deadline of lease id passed, or 0.
 func (c *Clock) Overdue(id int64) time.Duration {
 	if t := c.timers.get(id); t != nil {
 		return max(0, c.time-t.deadline)

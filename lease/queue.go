@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// queue orders timers by a moment of the clock's time, earliest first, ties by
-// id. The moment a timer is filed under may lie before the one it waits for: a
-// renewal moves only the timer's deadline, and the queue catches up when the
-// timer comes to its front. So a renewal costs no heap operation.
+// queue orders timers by a time on the clock, earliest first, with ties broken by ID. A timer may
+// be queued under an earlier time than its real one: a renewal moves only the timer's deadline, and
+// the queue corrects the position when the timer reaches the front. So a renewal costs no heap
+// operation.
 //
-// Timers are named by their positions in the clock's map, so the queue has no pointers.
+// Timers are identified by their positions in the clock's map, so the queue has no pointers.
 type queue struct {
 	timers *idMap[timer]
 	// heap is a binary min-heap. container/heap would allocate for each push and pop.
@@ -25,7 +25,7 @@ const (
 	minHeap = 1024
 )
 
-// schedule files a timer under at, unless it is filed under an earlier moment.
+// schedule queues a timer under the time at, unless it is queued under an earlier time.
 func (q *queue) schedule(pos uint32, at time.Duration) {
 	t := &q.timers.at(pos).value
 	switch {
@@ -38,7 +38,7 @@ func (q *queue) schedule(pos uint32, at time.Duration) {
 	}
 }
 
-// refile files t, which is in the queue, under the moment at.
+// refile moves t, which is in the queue, to the time at.
 func (q *queue) refile(t *timer, at time.Duration) {
 	t.at[q.kind] = at
 	q.fix(int(t.index[q.kind]))
@@ -67,12 +67,12 @@ func (q *queue) moved(pos uint32) {
 	}
 }
 
-// reached reports whether a timer is filed under now or earlier.
+// reached reports whether a timer is queued under now or earlier.
 func (q *queue) reached(now time.Duration) bool {
 	return len(q.heap) > 0 && q.item(0).value.at[q.kind] <= now
 }
 
-// front returns the first timer if it is filed under now or earlier, else nil.
+// front returns the first timer if it is queued under now or earlier, else nil.
 func (q *queue) front(now time.Duration) (id int64, t *timer) {
 	if !q.reached(now) {
 		return 0, nil
@@ -80,8 +80,8 @@ func (q *queue) front(now time.Duration) (id int64, t *timer) {
 	return q.item(0).id, &q.item(0).value
 }
 
-// countUpTo returns the number of timers that are filed under now or earlier, limit at the
-// most. It looks at no more than twice as many.
+// countUpTo counts the timers that are queued under now or earlier, up to limit. It visits about
+// twice as many at most.
 func (q *queue) countUpTo(now time.Duration, limit int) int {
 	n := 0
 	for next := []int{0}; len(next) > 0 && n < limit; {
@@ -98,7 +98,7 @@ func (q *queue) countUpTo(now time.Duration, limit int) int {
 // item returns the timer at an index of the heap.
 func (q *queue) item(i int) *item[timer] { return q.timers.at(q.heap[i]) }
 
-// less orders by moment, then id.
+// less orders by time, then ID.
 func (q *queue) less(i, j int) bool {
 	a, b := q.item(i), q.item(j)
 	if x, y := a.value.at[q.kind], b.value.at[q.kind]; x != y {

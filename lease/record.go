@@ -12,27 +12,26 @@ import (
 
 // Record is the replicated state of a lease, without its keys.
 type Record struct {
-	// ID is the lease's id, chosen by the client or for it.
+	// ID is the lease's ID, chosen by the client or the server.
 	ID int64
 	// TTL is the granted time to live in seconds.
 	TTL int64
-	// Incarnation grows with each grant of the table, and may skip a number. It
-	// tells a lease from an earlier one with the same id.
+	// Incarnation grows with each grant of the table, and may skip a number. It distinguishes
+	// successive grants of the same ID.
 	Incarnation uint64
-	// Aging is the remainder that a leader logged for a lease that had been
-	// silent, 0 for a fresh lease. A new leader starts from it instead of TTL.
+	// Aging is the lease checkpoint: the remaining time that a leader has logged, or 0 if there is
+	// none. A new leader starts from it instead of TTL.
 	//
 	// Invariant: 0 <= Aging.
 	Aging time.Duration
-	// Ending says that the end of the lease is decided and under way. It is
-	// final.
+	// Ending says that the lease's expiry or revocation is decided but not complete. It is final.
 	Ending bool
-	// Intact says of an ending lease that none of its keys is deleted yet: one transaction
-	// over all shards that have some will delete them together, and take Intact away.
+	// Intact says that none of an ending lease's keys has been deleted yet. One cross-shard
+	// transaction will delete them all and clear Intact.
 	Intact bool
 }
 
-// Ref names the grant.
+// Ref returns the reference to this grant of the lease.
 func (r Record) Ref() Ref { return Ref{ID: r.ID, Incarnation: r.Incarnation} }
 
 const (
@@ -102,12 +101,12 @@ func decodeRecord(id int64, b []byte) (Record, error) {
 const (
 	kindCounter = 'c'
 	kindRecord  = 'r'
-	// kindRegistration keys go on with a shard, eight bytes, big-endian.
+	// kindRegistration keys end with a shard ID: eight bytes, big-endian.
 	kindRegistration = 'g'
 	kindShadow       = 'h'
 	kindTombstone    = 't'
 
-	// kinds are all of them.
+	// kinds lists all kinds.
 	kinds = "cghrt"
 
 	counterVersion = 1
@@ -124,8 +123,8 @@ func appendID(dst []byte, id int64) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(id)^(1<<63))
 }
 
-// decodeRecordKey returns the id in a record's key, less the table's prefix and
-// the kind.
+// decodeRecordKey returns the ID in a record's key. b is the key without the table's prefix and the
+// kind.
 func decodeRecordKey(b []byte) (int64, error) {
 	if len(b) != 8 {
 		return 0, errCorrupt

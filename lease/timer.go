@@ -11,13 +11,13 @@ const (
 	slotCount
 )
 
-// timer is a lease on the clock. All moments are in the clock's own time. It has no pointers, and
+// timer is a lease on the clock. All times are in the clock's own time. It has no pointers, and
 // takes 48 bytes with its ID.
 type timer struct {
-	// deadline is the moment after which the lease may end.
+	// deadline is the time after which the lease may expire.
 	deadline time.Duration
-	// at is the moment that the timer is or was last filed under in each queue, and index its place there,
-	// or absent.
+	// at is the time that the timer is or was last queued under in each queue. index is its position
+	// there, or absent.
 	at    [slotCount]time.Duration
 	index [slotCount]int32
 	// packed holds, from its lowest bit: the TTL in seconds, the flags, and the mark.
@@ -34,11 +34,12 @@ const (
 type timerFlag uint64
 
 const (
-	// timerAged says that the last checkpoint may still stand in the log.
+	// timerAged says that the last checkpoint may still be in effect in the log.
 	timerAged timerFlag = 1 << (ttlBits + iota)
 	// timerEnding says that the lease's end is in flight or decided.
 	timerEnding
-	// timerInherited says that the lease has been silent since the term began.
+	// timerInherited says that the lease is from an earlier term and has not been renewed in this
+	// one.
 	timerInherited
 	// timerRenewed says that the lease was granted or renewed in this term, and not checkpointed since.
 	timerRenewed
@@ -67,15 +68,15 @@ func (t *timer) ttl() time.Duration {
 // mark counts the checkpoints. It wraps after 2^25 of them, which take months; it must differ only during one renewal.
 func (t *timer) mark() uint32 { return uint32(t.packed >> markShift) }
 
-// checkpointed notes that a remainder was handed out for the log.
+// checkpointed records that the lease has a new checkpoint, which is or may be in the log.
 func (t *timer) checkpointed() {
 	t.packed += 1 << markShift
 	t.set(timerAged)
 	t.unset(timerRenewed)
 }
 
-// nextCheckpoint returns the moment at which the lease is next logged as aging. Only a renewal moves that
-// moment without refiling the timer.
+// nextCheckpoint returns the time of the lease's next checkpoint. Only a renewal changes that time
+// without moving the timer in the queue.
 func (t *timer) nextCheckpoint() time.Duration {
 	if t.is(timerRenewed) {
 		return t.deadline - max(t.ttl()/2, t.ttl()-t.checkpointInterval())
