@@ -12,19 +12,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Effect is what a change did beside the settings.
+// Effect lists what a change affected, apart from the settings.
 type Effect struct {
 	// Users and Roles name the records that were changed or removed.
 	Users, Roles []string
-	// Ended names a user whose tokens are void from now on; EndAll is set where all
-	// are.
+	// Ended names a user whose tokens are revoked. EndAll is set if all tokens are revoked.
 	Ended  string
 	EndAll bool
 }
 
-// Apply makes the next state by one of etcd's requests. r's header says who sends
-// it, its hashed passwords are all that is looked at. The state itself comes back
-// where there is nothing to change. An error changes nothing.
+// Apply applies one of etcd's auth requests and returns the next state. r's header identifies the
+// sender. Only hashed passwords are read from r. Apply returns s itself if there is nothing to
+// change, or with an error.
 func (s *State) Apply(r *pb.InternalRaftRequest) (*State, Effect, error) {
 	if err := s.Admin(Identity{User: r.GetHeader().GetUsername()}); err != nil {
 		return s, Effect{}, err
@@ -40,8 +39,8 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, Effect, error) {
 	return c.next, c.effect, nil
 }
 
-// Login numbers a simple token for a user whose password was right, and returns the
-// next state with the token. Nothing else changes.
+// Login assigns a number to a simple token for a user whose password has been verified. It returns
+// the next state and the token. Only the login count changes.
 func (s *State) Login(user, prefix string) (*State, string, error) {
 	if !s.Enabled {
 		return s, "", ErrNotEnabled
@@ -54,7 +53,7 @@ func (s *State) Login(user, prefix string) (*State, string, error) {
 	return &next, prefix + "." + strconv.FormatUint(next.Logins, 10), nil
 }
 
-// change is a change in the making.
+// change builds the next state.
 type change struct {
 	now *State
 	// next is nil until something is changed.
@@ -62,7 +61,7 @@ type change struct {
 	effect Effect
 }
 
-// begin starts to change the state, which counts.
+// begin clones the state and increments its revision.
 func (c *change) begin() *State {
 	c.next = c.now.clone()
 	c.next.Revision++
@@ -76,7 +75,7 @@ func (c *change) putUser(u *User) {
 	c.effect.Users = append(c.effect.Users, u.Name)
 }
 
-// putRole replaces a role and works out again the rights of those that have it.
+// putRole replaces a role and recomputes the permissions of the users that have it.
 func (c *change) putRole(role *Role) {
 	c.next.Roles[role.Name] = role
 	c.effect.Roles = append(c.effect.Roles, role.Name)
@@ -116,7 +115,7 @@ func (c *change) apply(r *pb.InternalRaftRequest) error {
 	}
 }
 
-// enable does not count as a change of users, but a request from before it was not
+// enable does not increment the revision. The epoch still rises, because earlier requests were not
 // checked.
 func (c *change) enable() error {
 	if c.now.Enabled {
@@ -158,7 +157,7 @@ func (c *change) userAdd(r *pb.AuthUserAddRequest) error {
 	return nil
 }
 
-// setHash takes over a hash in its text form. A user without a password has none.
+// setHash sets the hash from its base64 form. A user without a password has no hash.
 func (u *User) setHash(encoded string) error {
 	u.Hash = nil
 	if u.NoPassword {
@@ -202,8 +201,8 @@ func (c *change) userChangePassword(r *pb.AuthUserChangePasswordRequest) error {
 	return nil
 }
 
-// userGrantRole lets a user have the root role also where there is no role of that
-// name. A role that the user has already is no change.
+// userGrantRole grants the root role even if no role of that name exists. Granting a role that the
+// user already has changes nothing.
 func (c *change) userGrantRole(r *pb.AuthUserGrantRoleRequest) error {
 	old := c.now.Users[r.GetUser()]
 	if old == nil {
@@ -282,8 +281,8 @@ func (c *change) roleDelete(name string) error {
 	return nil
 }
 
-// byKey sorts permissions by key alone, in etcd's way: the order of those with the
-// same key is seen by clients.
+// byKey sorts permissions by key alone, exactly as etcd does, because clients see the order of
+// permissions with the same key.
 type byKey []Permission
 
 // Len returns the number of permissions.
@@ -295,8 +294,8 @@ func (p byKey) Less(i, j int) bool { return bytes.Compare(p[i].Key, p[j].Key) < 
 // Swap exchanges two permissions.
 func (p byKey) Swap(i, j int) { p[i], p[j] = p[j], p[i] }
 
-// roleGrantPermission replaces the first permission of the key if it is for the
-// same range; otherwise the permission is a further one.
+// roleGrantPermission replaces the first permission with the same key if it also has the same range
+// end. Otherwise it adds a permission.
 func (c *change) roleGrantPermission(r *pb.AuthRoleGrantPermissionRequest) error {
 	if r.GetPerm() == nil {
 		return ErrPermissionNotGiven
@@ -322,7 +321,7 @@ func (c *change) roleGrantPermission(r *pb.AuthRoleGrantPermissionRequest) error
 	return nil
 }
 
-// over reports whether the permission is for this very range.
+// over reports whether the permission is for exactly this range.
 func (p *Permission) over(key, end []byte) bool {
 	return bytes.Equal(p.Key, key) && bytes.Equal(p.End, end)
 }

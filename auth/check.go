@@ -7,9 +7,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// The checks below answer nil where requests are not checked. Ranges are checked
-// as the client wrote them: a range end that means something else to the store
-// would mean something else to the check.
+// The checks below return nil while auth is disabled. Ranges are checked as the client wrote them,
+// so the checks must interpret a range end in the same way as the store.
 
 // Admin reports whether the sender may do what is reserved to the root role.
 func (s *State) Admin(id Identity) error {
@@ -29,7 +28,7 @@ func (s *State) Admin(id Identity) error {
 	return nil
 }
 
-// Member reports whether the sender is known at all.
+// Member reports whether the sender is authenticated.
 func (s *State) Member(id Identity) error {
 	if !s.Enabled || id.server || id.Known {
 		return nil
@@ -37,7 +36,7 @@ func (s *State) Member(id Identity) error {
 	return ErrUserEmpty
 }
 
-// allowed reports whether the sender has the rights that tree picks to a range.
+// allowed reports whether the sender's permissions of the type that tree selects cover a range.
 func (s *State) allowed(id Identity, key, end []byte, tree func(*grants) adt.IntervalTree) error {
 	if !s.Enabled || id.server {
 		return nil
@@ -67,8 +66,8 @@ func (s *State) Write(id Identity, key, end []byte) error {
 	return s.allowed(id, key, end, func(g *grants) adt.IntervalTree { return g.write })
 }
 
-// Put reports whether the sender may put a key. What hangs on the lease is not
-// looked at: see Leases and Writable.
+// Put reports whether the sender may put a key. It does not check the keys already attached to the
+// lease: see Leases and Writable.
 func (s *State) Put(id Identity, r *pb.PutRequest) error {
 	if err := s.Write(id, r.GetKey(), nil); err != nil {
 		return err
@@ -90,9 +89,9 @@ func (s *State) DeleteRange(id Identity, r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// Txn reports whether the sender may do all that a transaction might do, whichever
-// branches are taken, nested ones included. What hangs on the leases is not looked
-// at: see Leases and Writable.
+// Txn reports whether the sender may do all that a transaction might do, whichever branches are
+// taken, nested ones included. It does not check the keys already attached to the leases: see
+// Leases and Writable.
 func (s *State) Txn(id Identity, r *pb.TxnRequest) error {
 	for _, c := range r.GetCompare() {
 		if err := s.Read(id, c.GetKey(), c.GetRangeEnd()); err != nil {
@@ -124,8 +123,8 @@ func (s *State) operation(id Identity, op *pb.RequestOp) error {
 	}
 }
 
-// Leases returns the leases that a transaction may put keys on, in either branch.
-// Whoever puts a key on a lease could be writing what hangs on it already.
+// Leases returns the leases that a transaction may attach keys to, in either branch. Attaching a
+// key to a lease requires permission to write the keys that are already attached to it.
 func Leases(r *pb.TxnRequest) []int64 {
 	var leases []int64
 	for _, branch := range [][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
@@ -154,8 +153,7 @@ func (s *State) Writable(id Identity) (writable keys.Set, all bool) {
 	return s.grants[id.User].writable, false
 }
 
-// Refusal returns what a sender hears that may not write a key that hangs on a
-// lease.
+// Refusal returns the error for a sender that may not write a key attached to a lease.
 func (s *State) Refusal(id Identity) error {
 	if id.Revision == 0 {
 		return ErrUserEmpty

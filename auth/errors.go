@@ -2,16 +2,16 @@ package auth
 
 import "errors"
 
-// What can be wrong with a request, in the order of etcd's list. The texts of those
-// that etcd sends without a code of their own are seen by clients.
+// The errors of auth requests, in the order of etcd's list. Clients see the texts of those that
+// etcd sends without a dedicated code.
 var (
-	// ErrRootUserNotExist and ErrRootRoleNotExist refuse to enable authentication
-	// where nobody could disable it again.
+	// ErrRootUserNotExist and ErrRootRoleNotExist reject enabling authentication if nobody could
+	// disable it again.
 	ErrRootUserNotExist = errors.New("auth: root user does not exist")
 	ErrRootRoleNotExist = errors.New("auth: root user does not have root role")
 
 	ErrUserAlreadyExist = errors.New("auth: user already exists")
-	// ErrUserEmpty is also what a request without a user gets.
+	// ErrUserEmpty is also returned for a request without a user.
 	ErrUserEmpty        = errors.New("auth: user name is empty")
 	ErrUserNotFound     = errors.New("auth: user not found")
 	ErrRoleAlreadyExist = errors.New("auth: role already exists")
@@ -27,17 +27,15 @@ var (
 	// ErrNoPasswordUser is sent to clients as it is.
 	ErrNoPasswordUser = errors.New("auth: authentication failed, password was given for no password user")
 	ErrNotEnabled     = errors.New("auth: authentication is not enabled")
-	// ErrOldRevision says that users or roles have changed since the sender's
-	// rights were established.
+	// ErrOldRevision says that users or roles have changed since the sender was authenticated.
 	ErrOldRevision  = errors.New("auth: revision in header is old")
 	ErrInvalidToken = errors.New("auth: invalid auth token")
-	// ErrInvalidManagement refuses what would take away root's rights, and a
-	// permission for a range that is none.
+	// ErrInvalidManagement rejects a change that would remove root's permissions, and a permission
+	// for an invalid range.
 	ErrInvalidManagement = errors.New("auth: invalid auth management")
 	// ErrVerifyOnly is sent to clients as it is.
 	ErrVerifyOnly = errors.New("auth: token signing attempted with verify-only key")
 )
 
-// ErrOptions is returned for the description of a token provider that can't be
-// understood or used.
+// ErrOptions is returned for an invalid or unusable description of a token provider.
 var ErrOptions = errors.New("auth: invalid auth options")

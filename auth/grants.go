@@ -9,16 +9,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// grants are one user's rights. They are kept in etcd's interval trees, whose
-// answers for ranges that end before they begin no other structure gives.
+// grants are one user's permissions. They use etcd's interval trees, because no other structure
+// gives the same results for a range that ends before it begins.
 type grants struct {
 	read, write adt.IntervalTree
-	// writable are the keys of write.
+	// writable is the set of keys that write covers.
 	writable keys.Set
 }
 
-// merge puts the permissions of a user's roles together. A role that is not there
-// gives none.
+// merge combines the permissions of a user's roles. It skips roles that do not exist.
 func (s *State) merge(u *User) *grants {
 	g := &grants{read: adt.NewIntervalTree(), write: adt.NewIntervalTree()}
 	var writable []keys.Span
@@ -42,7 +41,7 @@ func (s *State) merge(u *User) *grants {
 	return g
 }
 
-// interval returns the keys of a range as the trees know them.
+// interval converts a key range to an interval of the trees.
 func interval(key, end []byte) adt.Interval {
 	switch {
 	case len(end) == 0:
@@ -54,8 +53,7 @@ func interval(key, end []byte) adt.Interval {
 	}
 }
 
-// covers reports whether the rights in tree reach over a whole range, several of
-// them together if need be.
+// covers reports whether the permissions in tree, taken together, cover a whole range.
 func covers(tree adt.IntervalTree, key, end []byte) bool {
 	if len(end) == 0 {
 		return tree.Intersects(interval(key, end))

@@ -8,7 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Messages returns whether users are checked, and roles and users by name, as etcd keeps them.
+// Messages returns the auth status, and the roles and users sorted by name, in etcd's storage
+// format.
 func (s *State) Messages() (settings *pb.AuthStatusResponse, roles []*authpb.Role, users []*authpb.User) {
 	for _, name := range slices.Sorted(maps.Keys(s.Roles)) {
 		roles = append(roles, s.Roles[name].Message())

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-// The bounds of what a hash may cost, and the cost that etcd takes without one.
+// The bounds of the bcrypt cost, and etcd's default.
 const (
 	MinCost     = bcrypt.MinCost
 	MaxCost     = bcrypt.MaxCost
@@ -26,8 +26,8 @@ func CheckPassword(password string) error {
 	return nil
 }
 
-// Hash returns the hash of a password in the text form that requests carry. It
-// takes long, the longer the greater the cost.
+// Hash returns the hash of a password in the text form that requests carry. It is slow, and its
+// time grows with cost.
 func Hash(password string, cost int) (string, error) {
 	if err := CheckPassword(password); err != nil {
 		return "", err
@@ -39,8 +39,7 @@ func Hash(password string, cost int) (string, error) {
 	return base64.StdEncoding.EncodeToString(hash), nil
 }
 
-// Verify checks a user's password and returns the revision that it was right at. It
-// takes long.
+// Verify checks a user's password, and returns the auth revision at which it was valid. It is slow.
 func (s *State) Verify(user, password string) (revision uint64, err error) {
 	if !s.Enabled {
 		return 0, ErrNotEnabled

@@ -24,14 +24,14 @@ const (
 	optionTTL     = "ttl"
 )
 
-// signed issues JSON web tokens, which say by themselves whose they are, at which
-// revision they were issued and until when they last. They outlive restarts.
+// signed issues JSON web tokens. Each contains its user, the auth revision at which it was issued,
+// and its expiry time. They survive restarts.
 type signed struct {
 	none
 
 	method jwt.SigningMethod
-	// sign is the key that tokens are signed with, nil where they are only
-	// verified; verify the one that they are verified with.
+	// sign is the signing key, or nil if this node only verifies tokens. verify is the verification
+	// key.
 	sign, verify any
 	ttl          time.Duration
 }

@@ -11,14 +11,14 @@ import (
 // Root is the name of the user, and of the role, that may do everything.
 const Root = "root"
 
-// Settings is what concerns all users.
+// Settings is the auth state that is not specific to a user or role.
 type Settings struct {
 	// Enabled is set while requests are checked.
 	Enabled bool `json:"enabled"`
 	// Revision counts the changes of users and roles, as etcd counts them.
 	Revision uint64 `json:"revision"`
-	// Epoch counts the changes that requests may have to be checked again for:
-	// those while Enabled is set, and those of it.
+	// Epoch counts the changes after which requests must be authorized again: every change while
+	// Enabled is set, and every change of Enabled.
 	Epoch uint64 `json:"epoch"`
 	// Logins counts the simple tokens.
 	Logins uint64 `json:"logins"`
@@ -27,7 +27,7 @@ type Settings struct {
 // User is one user.
 type User struct {
 	Name string `json:"name"`
-	// Hash is the password's hash, empty where there is none.
+	// Hash is the password's hash, or empty if there is none.
 	Hash []byte `json:"hash,omitempty"`
 	// NoPassword is set for a user that only a certificate can identify.
 	NoPassword bool `json:"no_password,omitempty"`
@@ -48,7 +48,7 @@ type Role struct {
 	Permissions []Permission `json:"permissions,omitempty"`
 }
 
-// Permission is a right to a range of keys.
+// Permission grants access to a range of keys.
 type Permission struct {
 	Type authpb.Permission_Type `json:"type"`
 	Key  []byte                 `json:"key"`
@@ -57,16 +57,16 @@ type Permission struct {
 	End []byte `json:"end,omitempty"`
 }
 
-// State is all users and roles at one moment. It never changes. Whoever makes one
-// from records calls Index before it is used.
+// State is all users and roles at one moment. It never changes. Call Index before using a State
+// that was built from records.
 type State struct {
 	Settings
 
 	Users map[string]*User
 	Roles map[string]*Role
 
-	// grants are the rights of each user, the roles' together.
-	// Invariant: it has an entry for each user.
+	// grants has each user's permissions, merged from the user's roles. Invariant: it has an entry
+	// for each user.
 	grants map[string]*grants
 }
 
@@ -84,14 +84,14 @@ func (s *State) Same(other *State) bool {
 	return s.Revision == other.Revision && s.Epoch == other.Epoch
 }
 
-// Index works the users' rights out. It is called once all records are there.
+// Index computes the users' permissions. Call it after all records have been loaded.
 func (s *State) Index() {
 	for name := range s.Users {
 		s.regrant(name)
 	}
 }
 
-// regrant works the rights of one user out.
+// regrant recomputes the permissions of one user.
 func (s *State) regrant(name string) {
 	s.grants[name] = s.merge(s.Users[name])
 }
@@ -110,7 +110,7 @@ func (s *State) root(user string) bool {
 	return u != nil && u.has(Root)
 }
 
-// UserGet tells a user's roles, to an administrator and to the user.
+// UserGet returns a user's roles. The sender must be an administrator or that user.
 func (s *State) UserGet(id Identity, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
 	if err := s.Admin(id); err != nil && r.GetName() != id.User {
 		return nil, err
@@ -122,8 +122,7 @@ func (s *State) UserGet(id Identity, r *pb.AuthUserGetRequest) (*pb.AuthUserGetR
 	return &pb.AuthUserGetResponse{Roles: slices.Clone(u.Roles)}, nil
 }
 
-// RoleGet tells a role's permissions, to an administrator and to users that have
-// the role.
+// RoleGet returns a role's permissions. The sender must be an administrator or have the role.
 func (s *State) RoleGet(id Identity, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
 	if err := s.Admin(id); err != nil {
 		if u := s.Users[id.User]; u == nil || !u.has(r.GetRole()) {
@@ -143,7 +142,7 @@ func (s *State) RoleGet(id Identity, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetR
 	return resp, nil
 }
 
-// UserList lists the users, to an administrator.
+// UserList lists the users. The sender must be an administrator.
 func (s *State) UserList(id Identity) (*pb.AuthUserListResponse, error) {
 	if err := s.Admin(id); err != nil {
 		return nil, err
@@ -151,7 +150,7 @@ func (s *State) UserList(id Identity) (*pb.AuthUserListResponse, error) {
 	return &pb.AuthUserListResponse{Users: slices.Sorted(maps.Keys(s.Users))}, nil
 }
 
-// RoleList lists the roles, to an administrator.
+// RoleList lists the roles. The sender must be an administrator.
 func (s *State) RoleList(id Identity) (*pb.AuthRoleListResponse, error) {
 	if err := s.Admin(id); err != nil {
 		return nil, err

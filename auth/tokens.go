@@ -20,26 +20,24 @@ type Sessions interface {
 	EndAll()
 }
 
-// Login has a token made of prefix by the log, for a user whose password was right,
-// so that all nodes know it.
+// Login replicates a token whose secret is prefix, so that all nodes accept it. The user's password
+// must have been verified.
 type Login func(ctx context.Context, user, prefix string) (token string, err error)
 
-// Tokens issues tokens and tells whose they are. Its methods may be called from any
-// goroutine.
+// Tokens issues tokens and identifies their users. Its methods may be called from any goroutine.
 type Tokens interface {
 	Sessions
 
-	// Issue returns a token for a user whose password was right at revision.
+	// Issue returns a token for a user whose password was valid at revision.
 	Issue(ctx context.Context, user string, revision uint64, login Login) (token string, err error)
-	// Identify returns whose token it is. Where the token itself does not say at
-	// which revision it was issued, that is revision.
+	// Identify returns the user of a valid token. The identity has the given revision, unless the
+	// token contains the revision at which it was issued.
 	Identify(token string, revision uint64) (id Identity, ok bool)
 }
 
-// NewTokens returns the tokens that a description in etcd's form asks for: "simple",
-// with tokens that last for ttl since their last use, or "jwt" with its options.
-// The empty description stands for no tokens. Errors wrap ErrOptions. ignored are
-// options that there are not.
+// NewTokens returns the token provider for a description in etcd's format: "simple", or "jwt" with
+// its options. With an empty description, no tokens are issued. Errors wrap ErrOptions. ignored
+// lists the unknown options.
 func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []string, err error) {
 	kind, options, err := parseOptions(description)
 	if err != nil {
@@ -57,7 +55,8 @@ func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []strin
 	}
 }
 
-// parseOptions takes "kind,name=value,..." apart. Its errors do not quote the description, which may be a misplaced secret.
+// parseOptions parses "kind,name=value,...". Its errors do not quote the description, which may be
+// a misplaced secret.
 func parseOptions(description string) (kind string, options map[string]string, err error) {
 	kind, rest, more := strings.Cut(description, ",")
 	options = make(map[string]string)
@@ -79,10 +78,10 @@ func parseOptions(description string) (kind string, options map[string]string, e
 // none issues no tokens, so that only certificates identify users.
 type none struct{}
 
-// Issue refuses.
+// Issue always fails.
 func (none) Issue(context.Context, string, uint64, Login) (string, error) { return "", ErrFailed }
 
-// Identify knows no token.
+// Identify rejects every token.
 func (none) Identify(string, uint64) (Identity, bool) { return Identity{}, false }
 
 // Begin does nothing.
