@@ -1,3 +1,3 @@
-// Package queue is who stands in the queue of a lock, and who of them has it, by its keys
-// alone: servers and clients count alike. It is pure.
+// Package queue derives a lock's holders and waiters from its keys alone, so that servers and
+// clients reach the same result. It does no I/O.
 package queue

@@ -8,59 +8,60 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Mark begins the values that this package writes. No candidate's value begins so by chance;
-// what does not, is of somebody who knows nothing of modes.
+// Mark is the prefix of the values that this package writes. No election candidate's value starts
+// with it by chance. A value without it comes from a client that does not know about modes.
 const Mark = "latchkey.lock/1 "
 
-// Mode says who may hold a lock beside a holder.
+// Mode says whether a holder can share the lock with others.
 type Mode string
 
-// The modes of a place.
+// The modes of a queue entry.
 const (
-	// Exclusive holders are alone.
+	// Exclusive allows only one holder.
 	Exclusive Mode = "exclusive"
-	// Shared holders have the lock with other shared ones, while nobody else waits before
-	// them.
+	// Shared entries hold the lock together, as long as no entry of another kind is ahead of them.
 	Shared Mode = "shared"
 )
 
-// Entry is what a place says of itself in its key's value, so that every node knows it. Its
-// mode and permits never change while the key is there.
+// Entry is a queue entry's description, stored in its key's value so that every node can read it.
+// Its mode and permits never change while the key exists.
 type Entry struct {
-	// Client is who asked, as it calls itself; empty for who does not say, and for users of
-	// etcd's calls.
+	// Client is the name that the client gave. It is empty if the client gave none, or uses etcd's
+	// API.
 	Client string `json:"client,omitempty"`
-	// Mode is Exclusive or Shared. Permits of Of, if not 0, are those of a semaphore.
+	// Mode is Exclusive or Shared. For a semaphore, Permits is the number of requested permits and Of
+	// the capacity. Both are 0 otherwise.
 	Mode    Mode `json:"mode,omitempty"`
 	Permits int  `json:"permits,omitempty"`
 	Of      int  `json:"of,omitempty"`
-	// Calls are the acquires that the place is for, all of the one client.
+	// Calls are the acquire calls that share the entry. All come from the same client.
 	Calls []Call `json:"calls,omitempty"`
 	// Released has digests of the request IDs of the most recently released holds.
 	Released []string `json:"released,omitempty"`
-	// Own says that the key's lease was granted for this place alone, and TTL for how many
-	// seconds it was asked.
+	// Own says that the key's lease was granted for this entry alone. TTL is the requested TTL in
+	// seconds.
 	Own bool  `json:"own,omitempty"`
 	TTL int64 `json:"ttl,omitempty"`
-	// Guard is what keeps others out for Delay seconds after the place's lease has ended; nil
-	// for nothing.
+	// Guard is the lock-delay key, or nil. It blocks the lock for Delay seconds after the entry's
+	// lease has ended.
 	Guard *Guard `json:"guard,omitempty"`
 	Delay int64  `json:"delay,omitempty"`
 	// Minimum is nil unless the entry was created with a minimum hold.
 	Minimum *Minimum `json:"minimum,omitempty"`
 	// Guards marks the lock-delay key or hold key of an entry.
 	Guards bool `json:"guards,omitempty"`
-	// Reason is why the place was taken away by force.
+	// Reason is why the entry was released by force.
 	Reason string `json:"reason,omitempty"`
-	// Asked is when the place was made, by the clock of the node that was asked.
+	// Asked is when the entry was created, by the clock of the gateway node.
 	Asked Epoch `json:"asked"`
-	// Metadata is the client's.
+	// Metadata is supplied by the client.
 	Metadata string `json:"metadata,omitempty"`
 }
 
-// Guard is a second key of a place, made with it and just behind it in the queue, that hangs on
-// a lease which lives longer. Whoever releases the place deletes both. Where the place goes
-// with its lease the guard is left, and the first of the queue until its own lease ends.
+// Guard describes an entry's lock-delay key. That key is created with the entry, directly after it
+// in the queue, and is attached to a lease that lasts longer. A release deletes both keys. If the
+// entry is deleted because its lease ends, the lock-delay key remains, and heads the queue until
+// its own lease ends.
 type Guard struct {
 	Key   string `json:"key"`
 	Lease int64  `json:"lease"`
@@ -81,9 +82,9 @@ func (m *Minimum) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// Call is an acquire that a place is for.
+// Call is an acquire call that uses a queue entry.
 type Call struct {
-	// ID is the request's, by which the client makes it again.
+	// ID is the request ID, which the client reuses when it retries.
 	ID string `json:"id"`
 	// Attempt lists the request's attempts that have not been cancelled, oldest first and separated by
 	// spaces.
@@ -96,8 +97,8 @@ func (e *Entry) Value() []byte {
 	return append([]byte(Mark), text...)
 }
 
-// EntryOf returns what a key's value says of its place. One that this package has not
-// written is an exclusive place of nobody it knows.
+// EntryOf parses a key's value. A value that this package did not write yields an exclusive entry
+// without a client.
 func EntryOf(kv *mvccpb.KeyValue) Entry {
 	text, ok := bytes.CutPrefix(kv.Value, []byte(Mark))
 	if !ok {
@@ -121,29 +122,30 @@ func IsEntry(prefix string, kv *mvccpb.KeyValue) bool {
 	return bytes.HasPrefix(kv.Value, []byte(Mark)) || string(name) == strconv.FormatInt(kv.Lease, 16)
 }
 
-// kind is what decides who may hold a lock together: those of one kind, but exclusive ones.
+// kind decides which entries may hold a lock together: those of the same kind, unless it is
+// exclusive.
 type kind struct {
 	mode Mode
 	// of is the number of permits of a semaphore, 0 for others.
 	of int
 }
 
-// Epoch is a time of day as clients are told of it, in milliseconds since 1970. Nothing is
-// decided by one.
+// Epoch is a wall-clock time in milliseconds since 1970. It is only reported to clients, and no
+// decision depends on it.
 type Epoch int64
 
 func (e *Entry) kind() kind { return kind{e.Mode, e.Of} }
 
-// Sharable reports whether the place may hold beside others.
+// Sharable reports whether the entry may hold the lock together with others.
 func (e *Entry) Sharable() bool { return e.kind().together() }
 
-// Alike reports whether two places are of one kind, and of as many permits.
+// Alike reports whether two entries have the same kind and the same number of permits.
 func (e *Entry) Alike(o *Entry) bool { return e.kind() == o.kind() && e.Permits == o.Permits }
 
-// together reports whether holders of the kind can be more than one.
+// together reports whether several entries of this kind can hold the lock at once.
 func (k kind) together() bool { return k.mode == Shared || k.of > 0 }
 
-// Together reports whether two places may hold beside each other, if there are permits.
+// Together reports whether two entries may hold the lock at once, given enough permits.
 func Together(a, b *mvccpb.KeyValue) bool {
 	x, y := EntryOf(a), EntryOf(b)
 	return x.kind() == y.kind() && x.Sharable()

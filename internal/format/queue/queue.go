@@ -4,20 +4,20 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Queue is the keys under a name in the order of their creation, the order of asking. It
-// is a pure value: who changes it has a mutex or is alone.
+// Queue is the keys under a lock name in creation order, which is the order of the requests. It is
+// not safe for concurrent use.
 //
-// Invariant: nothing is ever put before an entry that is there. Revisions only grow, so what
-// an entry has before it only goes.
+// Invariant: no key is ever inserted ahead of an existing entry. Revisions only grow, so the set of
+// keys ahead of an entry only shrinks.
 //
-// Invariant: the holders are the first of the queue, and all of one kind. Who holds goes on
-// to hold until its key goes.
+// Invariant: the holders are at the front of the queue, and all have the same kind. A holder keeps
+// the lock until its key is deleted.
 type Queue struct {
 	first, last *Key
 	byKey       map[string]*Key
-	// next is the first entry that does not hold, as of the last advance.
+	// next is the first waiter, as of the last Advance.
 	next *Key
-	// permits are those of the holders together.
+	// permits is the sum of the holders' permits.
 	permits int
 }
 
@@ -28,7 +28,7 @@ type Key struct {
 	Name    string
 	Created int64
 	Holds   bool
-	// Client is who asked, as Entry.Client, and Permits are those of a semaphore that it asked for.
+	// Client is Entry.Client, and Permits the number of semaphore permits that the entry requested.
 	Client  string
 	Permits int
 	// Guards is set for a lock-delay key or hold key, as in Entry.
@@ -41,7 +41,7 @@ type Key struct {
 	prev, next *Key
 }
 
-// New returns the queue of what a range over its keys has found.
+// New builds a queue from the result of a range request over its keys.
 func New(kvs []*mvccpb.KeyValue) *Queue {
 	q := &Queue{byKey: make(map[string]*Key, len(kvs))}
 	for _, kv := range kvs {
@@ -50,16 +50,16 @@ func New(kvs []*mvccpb.KeyValue) *Queue {
 	return q
 }
 
-// Get returns a key of the queue, nil if it is not there.
+// Get returns a key of the queue, or nil if it does not exist.
 func (q *Queue) Get(name string) *Key { return q.byKey[name] }
 
 // First returns the oldest key, nil if there is none.
 func (q *Queue) First() *Key { return q.first }
 
-// Next returns the key behind k, nil for the last.
+// Next returns the key after k, or nil if k is the last.
 func (k *Key) Next() *Key { return k.next }
 
-// Put takes note of a key that was created or changed.
+// Put records that a key was created or changed.
 func (q *Queue) Put(kv *mvccpb.KeyValue) {
 	if e := q.byKey[string(kv.Key)]; e != nil {
 		if e.Created == kv.CreateRevision {
@@ -71,8 +71,8 @@ func (q *Queue) Put(kv *mvccpb.KeyValue) {
 	e := &Key{
 		Name: string(kv.Key), Created: kv.CreateRevision, Client: says.Client, Permits: says.Permits, Guards: says.Guards, kind: says.kind(), prev: q.last,
 	}
-	// Two keys of one transaction are as old as each other, and the first of them in order of
-	// keys is the first in the queue. Anything else is newer than all that is there.
+	// Keys from one transaction have the same create revision, and are queued in key order. Any other
+	// key is newer than all keys in the queue.
 	for e.prev != nil && e.before(e.prev) {
 		e.prev = e.prev.prev
 	}
@@ -92,8 +92,7 @@ func (q *Queue) Put(kv *mvccpb.KeyValue) {
 	}
 }
 
-// Advance has those hold the lock whose turn it is now, and hands each that is new to them to
-// fn.
+// Advance grants the lock to the waiters whose turn has come, and calls fn for each new holder.
 func (q *Queue) Advance(fn func(*Key)) {
 	for q.next != nil && q.fits(q.next) {
 		e := q.next
@@ -104,7 +103,7 @@ func (q *Queue) Advance(fn func(*Key)) {
 	}
 }
 
-// fits reports whether the first that does not hold may hold beside those that do.
+// fits reports whether e, the first waiter, may hold the lock together with the current holders.
 func (q *Queue) fits(e *Key) bool {
 	if e == q.first {
 		return true
@@ -120,7 +119,8 @@ func (k *Key) needs() int {
 	return k.Permits
 }
 
-// followsEntry reports whether k, which may be nil, guards the entry directly ahead of it.
+// followsEntry reports whether k, which may be nil, is the lock-delay key or hold key of the entry
+// directly ahead of it.
 func (k *Key) followsEntry() bool {
 	if k == nil || !k.Guards || k.prev == nil {
 		return false
@@ -134,11 +134,11 @@ func (q *Queue) Admits(e *Entry) (taken int, ok bool) {
 	return q.permits, compatible && q.permits+e.Permits <= e.Of
 }
 
-// Beside reports whether two keys may hold beside each other, if there are permits.
+// Beside reports whether two keys may hold the lock at once, given enough permits.
 func (k *Key) Beside(o *Key) bool { return k.kind == o.kind && k.kind.together() }
 
-// Room returns how many permits of its semaphore others may have beside the key; 0 if it asked for
-// none.
+// Room returns how many of the semaphore's permits others may hold together with k, or 0 if k
+// requested none.
 func (k *Key) Room() int { return k.kind.of - k.Permits }
 
 // before reports whether k comes before o.
@@ -146,7 +146,7 @@ func (k *Key) before(o *Key) bool {
 	return k.Created < o.Created || k.Created == o.Created && k.Name < o.Name
 }
 
-// Delete takes note of a key that was deleted at revision rev.
+// Delete records that a key was deleted at revision rev.
 func (q *Queue) Delete(key string, rev int64) {
 	if e := q.byKey[key]; e != nil && e.Created <= rev {
 		q.unlink(e)
