@@ -49,14 +49,15 @@ func (l *Log) readCheckpoint(newest content, numbers []uint64) (map[uint64]int64
 		lengths[n[0]] = int64(n[1])
 		err = l.checkSize(n[0], sizes, int64(n[1]))
 		if err != nil {
-			b.room += n[1] / entryHeader // a salvaged log has holes in the place of the lost entries
+			b.room += n[1] / entryHeader // a salvaged log has holes in place of the lost entries
 		}
 		return l.tolerate(err)
 	})
 	return lengths, b, err
 }
 
-// checkSize refuses a sealed segment whose file is missing, or shorter than its frames without padding.
+// checkSize rejects a sealed segment whose file is missing, or shorter than its frames without
+// padding.
 func (l *Log) checkSize(number uint64, sizes map[uint64]int64, length int64) error {
 	path := l.opts.FS.PathJoin(l.opts.Dir, fileName(number))
 	switch size, ok := sizes[number]; {

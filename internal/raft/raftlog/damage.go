@@ -11,7 +11,7 @@ const remedy = "check the disk, then put an intact copy of the file back, or rep
 	"again, and start it with an empty directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
 var (
-	// errMissing is returned for a file that is gone.
+	// errMissing is returned for a file that does not exist.
 	errMissing = errors.New("a log segment is missing")
 	// errTorn is reported for a frame that is unreadable and not known to have been fsynced.
 	errTorn = errors.New("a crash interrupted the write")
@@ -29,7 +29,8 @@ func noSegment(dir string, unreadable []string) error {
 	return fmt.Errorf("%w: %w: there is none in %s; %s", ErrDamaged, errMissing, dir, remedy)
 }
 
-// broken is the error for a frame that had been fsynced and can't be read, as the one at later shows.
+// broken returns the error for an unreadable frame at offset at, which the frame at offset later
+// shows to have been fsynced.
 func broken(path string, at, later int64) error {
 	return fmt.Errorf("%w: %s has an unreadable record at offset %d followed by valid records, the first at %d; %s",
 		ErrDamaged, path, at, later, remedy)

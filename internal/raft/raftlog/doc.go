@@ -1,46 +1,52 @@
-// Package raftlog keeps the Raft logs of all replicas of a host in one sequence of files,
-// so that one fsync makes durable what all of them wrote. It is dragonboat's log store
+// Package raftlog stores the Raft logs of all replicas of a host in one sequence of files, so that
+// one fsync makes the writes of all of them durable. It implements dragonboat's log store
 // (raftio.ILogDB).
 //
 // # Files
 //
-// A log is a directory of segments, files named by a number that rises. Frames are appended to
-// the newest; one that is full is sealed and the next is begun. A frame is
+// A log is a directory of segments, which are files with increasing numbers as names. Frames are
+// appended to the newest segment. When it is full, the log seals it and starts the next. A frame is
 //
 //	checksum (4) | length of payload (4) | segment (8) | synced (8) | payload | zeros to a multiple of 8
 //
-// little-endian; the checksum, CRC-32C, covers all that follows it up to the payload's end. The
-// segment is its number and 32 bits that were drawn at random when it was begun. It tells the
-// frames of a segment from what is left of a file's former life, since files are used again: one
-// that has its length already is synced faster. And nobody can write a value that looks like
-// a frame. A payload is a sequence of items, each about one replica: item.go.
+// All integers are little-endian. The checksum is a CRC-32C of everything after it, up to the end
+// of the payload. The payload is a sequence of items, each about one replica; see item.go.
 //
-// # What is durable when
+// The segment field is the segment's number and 32 random bits, chosen when the segment was
+// started. Files are reused, because an fsync is faster if the file's length does not change. The
+// field distinguishes a segment's frames from those left over from the file's earlier use. The
+// random bits also keep a client from writing a value that looks like a frame.
 //
-// A call that brings entries, a snapshot, or another term or vote returns when its frame is
-// fsynced. One in which only the commit index moved writes its frame and does not wait for the
-// disk: Raft learns that index again, and ReadRaftState returns none that is below the
-// newest snapshot. That a change of a shard's members is committed is durable all the same: whose
-// vote is needed hangs on it, and who was removed may be gone for ever. Calls that come while the disk is busy share the next fsync.
+// # Durability
 //
-// # Torn and damaged
+// A call that writes entries, a snapshot, or a new term or vote returns after its frame has been
+// fsynced. Calls that arrive while the disk is busy share the next fsync.
 //
-// A power cut may leave any part of what was written since the last fsync, in any order. An
-// unreadable frame is therefore the end of the log, unless something shows that it had been fsynced:
+// A call that only advances the commit index does not wait for an fsync. Raft learns that index
+// again after a crash, and ReadRaftState never returns one below the newest snapshot. The exception
+// is the commit of a membership change, which is fsynced: it decides whose votes form a quorum, and
+// the removed member may be gone for good.
+//
+// # Torn writes and damage
+//
+// A power cut may persist any part of the writes since the last fsync, in any order. An unreadable
+// frame is therefore the end of the log, unless there is evidence that it had been fsynced:
 //
 //   - Its segment is sealed.
-//   - A later frame's synced, the offset up to which the segment had been fsynced when that frame was
-//     made, is beyond it.
-//   - The witness (witness.go) says so. It also exposes a newest segment that is missing or unreadable.
+//   - The synced field of a later frame points past it. That field is the offset up to which the
+//     segment had been fsynced when the later frame was built.
+//   - The witness file (witness.go) points past it. The witness also exposes a newest segment that
+//     is missing or unreadable.
 //
-// Then it is damage, and Open refuses the log. Each start begins a new segment, so that nothing is
-// appended after a torn frame. That segment's checkpoint also copies the entries that are readable but not
-// known to have been fsynced, because they may exist only in the page cache.
+// With such evidence the log is damaged, and Open fails. Each start begins a new segment, so that
+// nothing is appended after a torn frame. That segment's checkpoint also copies the entries that
+// are readable but not known to have been fsynced, because they may exist only in the page cache.
 //
-// # What is kept
+// # Reclaiming space
 //
-// Each segment begins with a checkpoint: which segments are needed and how long they are, and
-// for each replica all that is no entry. So a segment is needed only for its entries. One
-// that has few left is emptied by writing these again into the next; one without any is
-// removed when that has been fsynced, or kept to be used again.
+// Each segment starts with a checkpoint. It lists the older segments that are needed, with their
+// lengths, and has all of each replica's state except its entries. So an older segment is needed
+// only for its entries. If it has few live entries left, they are copied into the next segment. A
+// segment without live entries is removed, or kept for reuse, after the new checkpoint has been
+// fsynced.
 package raftlog

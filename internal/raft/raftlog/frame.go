@@ -13,16 +13,16 @@ const (
 	idAt     = 8
 	syncedAt = 16
 
-	// randomBits are the bits of a segment's id that are not its number.
+	// randomBits is the number of random bits that follow the segment's number in its ID.
 	randomBits = 32
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// beginFrame leaves room for a frame's header.
+// beginFrame reserves space for a frame's header.
 func beginFrame(b []byte) []byte { return append(b, make([]byte, frameHeader)...) }
 
-// endFrame completes the frame that begins at start: what follows its header is its payload.
+// endFrame completes the frame that begins at start. Everything after its header is its payload.
 func endFrame(b []byte, start int, id, synced uint64) []byte {
 	f := b[start:]
 	binary.LittleEndian.PutUint32(f[lengthAt:], uint32(len(f)-frameHeader))
@@ -32,20 +32,20 @@ func endFrame(b []byte, start int, id, synced uint64) []byte {
 	return append(b, make([]byte, padding(len(f)))...)
 }
 
-// padding is how many zeros follow a frame of n bytes.
+// padding returns the number of zeros that follow a frame of n bytes.
 func padding(n int) int { return -n & (frameAlign - 1) }
 
-// frame is one that was read.
+// frame is a decoded frame.
 type frame struct {
 	payload []byte
 	// at is the payload's offset in the segment, and next the next frame's.
 	at, next int64
-	// synced is the offset up to which the segment had been fsynced when the frame was made.
+	// synced is the offset up to which the segment had been fsynced when the frame was built.
 	synced uint64
 }
 
-// identify returns the id of the segment with a number whose frame is at an offset, and reports
-// whether that can be one.
+// identify returns the segment ID in the frame header at an offset, and reports whether that ID has
+// the given segment number.
 func identify(data []byte, at int64, number uint64) (id uint64, ok bool) {
 	if int64(len(data)) < at+frameHeader {
 		return 0, false
@@ -54,8 +54,8 @@ func identify(data []byte, at int64, number uint64) (id uint64, ok bool) {
 	return id, id>>randomBits == number
 }
 
-// readFrame reads the frame at an offset of a segment, and reports whether it is whole and that
-// segment's.
+// readFrame reads the frame at an offset of a segment, and reports whether it is intact and has
+// that segment's ID.
 func readFrame(data []byte, at int64, id uint64) (frame, bool) {
 	f := data[min(at, int64(len(data))):]
 	if len(f) < frameHeader || binary.LittleEndian.Uint64(f[idAt:]) != id {
@@ -71,9 +71,9 @@ func readFrame(data []byte, at int64, id uint64) (frame, bool) {
 	}, true
 }
 
-// findSynced returns the offset of a whole frame behind a broken one at offset broken which
-// shows that the broken one had been fsynced. Of a segment whose first frame is broken the id is
-// not known, so that any with its number counts.
+// findSynced searches after the unreadable frame at offset broken for an intact frame that shows it
+// had been fsynced, and returns that frame's offset. If the first frame is the unreadable one, the
+// segment's ID is unknown, so any ID with the segment's number is accepted.
 func findSynced(data []byte, broken int64, number, id uint64) (int64, bool) {
 	for at := broken + frameAlign; at+frameHeader <= int64(len(data)); at += frameAlign {
 		found, ok := identify(data, at, number)

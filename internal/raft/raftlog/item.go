@@ -11,48 +11,48 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
-// member names one replica of a shard.
+// member identifies one replica of a shard.
 type member struct{ shardID, replicaID uint64 }
 
 func (m member) String() string { return fmt.Sprintf("replica %d of shard %d", m.replicaID, m.shardID) }
 
-// kind says what an item tells of its replica. Kinds are never renumbered. A log with a
-// kind that this version doesn't know is refused.
+// kind is the type of an item. Kinds are never renumbered. Open rejects a log with a kind that this
+// version does not know.
 type kind uint8
 
 const (
-	// kindBootstrap, kindState: the message of dragonboat.
+	// kindBootstrap and kindState hold the corresponding dragonboat message.
 	kindBootstrap kind = 1
 	kindState     kind = 2
-	// kindSnapshot: one that the replica made of its own state.
+	// kindSnapshot is a snapshot that the replica took of its own state.
 	kindSnapshot kind = 3
-	// kindInstalled: a snapshot that takes the place of all entries.
+	// kindInstalled is a snapshot that replaces all entries.
 	kindInstalled kind = 4
-	// kindEntries: entries that follow one another, behind which there is nothing.
+	// kindEntries holds consecutive entries. It truncates the replica's log after the last of them.
 	kindEntries kind = 5
-	// kindCopied: entries that were written before, whose segment is no longer needed.
+	// kindCopied holds entries that a checkpoint copied from an older segment.
 	kindCopied kind = 6
-	// kindRemoved: all that the log had of the replica is gone.
+	// kindRemoved deletes all of the replica's data.
 	kindRemoved kind = 7
-	// kindRange: the index of the first entry that is needed, and that of the last (one
-	// less than the first if there is none), 8 bytes each. In checkpoints only, where it
-	// begins what is said of the replica.
+	// kindRange holds the indexes of the first and last needed entry, 8 bytes each. If there is none,
+	// the last is one less than the first. It appears only in checkpoints, as each replica's first
+	// item.
 	kindRange kind = 8
-	// kindSegment: a segment that is needed, and its length, 8 bytes each. In checkpoints
-	// only, where the replica is of no meaning.
+	// kindSegment holds the number and length of a needed segment, 8 bytes each. It appears only in
+	// checkpoints, and its replica is ignored.
 	kindSegment kind = 9
-	// kindCheckpoint ends what a checkpoint says of segments and replicas.
+	// kindCheckpoint ends a checkpoint's list of segments and replicas.
 	kindCheckpoint kind = 10
 )
 
 var (
-	// ErrDamaged is returned for a log of which something can't be read that had been fsynced.
+	// ErrDamaged is returned if data that had been fsynced cannot be read.
 	ErrDamaged = errors.New("the Raft log is damaged")
 	// errNewer is returned for a log that a later version wrote.
 	errNewer = errors.New("the Raft log was written by a newer version; run that version")
 )
 
-// item is what a frame says of one replica.
+// item is one record about one replica within a frame.
 type item struct {
 	kind kind
 	member
@@ -65,7 +65,7 @@ type item struct {
 // body (4), and the body.
 const itemHeader = 1 + 8 + 8 + 4
 
-// beginItem begins an item, whose body is to be appended.
+// beginItem appends an item's header. The caller appends the body.
 func beginItem(b []byte, k kind, m member) []byte {
 	b = append(b, byte(k))
 	b = binary.LittleEndian.AppendUint64(b, m.shardID)
@@ -79,7 +79,7 @@ func endItem(b []byte, start int) []byte {
 	return b
 }
 
-// message is one of dragonboat's.
+// message is a dragonboat protobuf message.
 type message interface {
 	Size() int
 	MarshalTo(b []byte) (int, error)
@@ -125,8 +125,9 @@ func (i item) numbers(n int) ([]uint64, error) {
 	return numbers, nil
 }
 
-// Of entries the body is the index of the first (8 bytes), then for each its length (4), a
-// checksum of its bytes (4) and these: they are read one by one, without their frame.
+// The body of an item of entries starts with the first entry's index (8 bytes). Each entry follows
+// as its length (4), its checksum (4) and its bytes. Entries have their own checksums because they
+// are read individually, without their frame.
 const entryHeader = 8
 
 // appendEntry appends an entry to the body of an item.
@@ -140,7 +141,7 @@ func appendEntry(b []byte, e *raftpb.Entry) []byte {
 	return b
 }
 
-// readEntry reads an entry, which keeps parts of b.
+// readEntry decodes an entry. The result aliases b.
 func readEntry(b []byte) (e raftpb.Entry, err error) {
 	if len(b) < entryHeader || len(b) != entryHeader+int(binary.LittleEndian.Uint32(b)) ||
 		binary.LittleEndian.Uint32(b[4:]) != crc32.Checksum(b[entryHeader:], castagnoli) {

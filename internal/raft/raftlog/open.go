@@ -13,11 +13,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
-// errReadOnly is returned for writes of a log that was opened to be read.
+// errReadOnly is returned for a write to a log that was opened read-only.
 var errReadOnly = errors.New("the log is open read-only")
 
-// Open reads a log, or makes it. An error wraps ErrDamaged if what had been fsynced can't be
-// read, and names the file and the offset.
+// Open reads a log, or creates it. If data that had been fsynced cannot be read, the error wraps
+// ErrDamaged and names the file and the offset.
 func Open(o Options) (*Log, error) {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, segmentBytes)
 	if o.Synced == nil {
@@ -80,7 +80,7 @@ func (l *Log) resume(numbers []uint64) error {
 	return l.removeFiles(later)
 }
 
-// makeDir makes a directory, and those above it, durably.
+// makeDir durably creates a directory and its parents.
 func makeDir(fs vfs.FS, dir string) error {
 	above := fs.PathDir(dir)
 	if above == dir {

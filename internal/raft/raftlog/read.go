@@ -20,7 +20,7 @@ func (l *Log) ListNodeInfo() ([]raftio.NodeInfo, error) {
 	return nodes, nil
 }
 
-// GetBootstrapInfo returns who a shard's first members are, or raftio.ErrNoBootstrapInfo.
+// GetBootstrapInfo returns a shard's initial members, or raftio.ErrNoBootstrapInfo.
 func (l *Log) GetBootstrapInfo(shardID, replicaID uint64) (raftpb.Bootstrap, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -40,8 +40,8 @@ func (l *Log) GetSnapshot(shardID, replicaID uint64) (raftpb.Snapshot, error) {
 	return raftpb.Snapshot{}, nil
 }
 
-// ReadRaftState returns a replica's state, and which entries there are behind snapshotIndex, or
-// raftio.ErrNoSavedLog. The commit index may be lower than it was known to be.
+// ReadRaftState returns a replica's state and the range of its entries after snapshotIndex, or
+// raftio.ErrNoSavedLog. After a crash, the commit index may be lower than it was before.
 func (l *Log) ReadRaftState(shardID, replicaID, snapshotIndex uint64) (raftio.RaftState, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -57,7 +57,7 @@ func (l *Log) ReadRaftState(shardID, replicaID, snapshotIndex uint64) (raftio.Ra
 	return rs, nil
 }
 
-// Committed returns the highest index of which a replica's log knows that it is committed.
+// Committed returns the highest index that a replica's log knows to be committed.
 func (l *Log) Committed(shardID, replicaID uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,8 +67,8 @@ func (l *Log) Committed(shardID, replicaID uint64) uint64 {
 	return 0
 }
 
-// Term returns the newest term that a replica's log knows. The replica has voted in no later one: what it
-// says in a term goes out when the log has the term.
+// Term returns the latest term in a replica's log. The replica has not voted in a later term,
+// because it sends the messages of a term only after the log has that term.
 func (l *Log) Term(shardID, replicaID uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -96,9 +96,9 @@ func (l *Log) LastEntry(shardID, replicaID uint64) (term, index uint64, err erro
 	return entries[0].Term, entries[0].Index, nil
 }
 
-// IterateEntries appends a replica's entries from low to below high to entries, until they have
-// more than maxSize bytes, and returns them with their size, to which size is added. It stops at
-// the first that isn't there.
+// IterateEntries appends a replica's entries in [low, high) to entries. It adds their sizes to
+// size, and stops after that exceeds maxSize, or at the first missing entry. It returns the entries
+// and the new size.
 func (l *Log) IterateEntries(
 	entries []raftpb.Entry, size, shardID, replicaID, low, high, maxSize uint64,
 ) ([]raftpb.Entry, uint64, error) {
@@ -131,8 +131,8 @@ func (l *Log) IterateEntries(
 	return entries, size, nil
 }
 
-// run returns where entries are from an index on that lie one behind the other, until they have
-// more than wanted bytes.
+// run returns the positions of the entries from index low that are adjacent in one file. It stops
+// before high, or after they exceed wanted bytes.
 func (l *Log) run(m member, low, high, wanted uint64) []position {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 )
 
-// content is a segment's file that was read.
+// content is a segment with the bytes of its file.
 type content struct {
 	*segment
 	data []byte
@@ -80,8 +80,8 @@ func (l *Log) recover(numbers []uint64) error {
 	return nil
 }
 
-// newest returns the newest segment that was begun, which is one whose first frame is whole. Its
-// segment is nil if there is none.
+// newest returns the newest segment whose first frame is intact. The result's segment is nil if
+// there is none.
 func (l *Log) newest(numbers []uint64, w witnessed) (c content, err error) {
 	var torn []string
 	for _, number := range numbers {
@@ -138,8 +138,8 @@ func (l *Log) replaySealed(newest content, numbers []uint64) (*bounds, error) {
 	return b, nil
 }
 
-// replay takes in what a segment says. length is that of a sealed one, and 0 for the newest, which
-// ends at the first frame that can't be read.
+// replay applies the items of a segment. length is that of a sealed segment. It is 0 for the newest
+// one, which ends at the first unreadable frame.
 func (l *Log) replay(c content, length int64, b *bounds) error {
 	for length == 0 || c.end < length {
 		f, ok := readFrame(c.data, c.end, c.id)
@@ -166,8 +166,8 @@ func (l *Log) replay(c content, length int64, b *bounds) error {
 	return nil
 }
 
-// takeIn takes in one item of a segment. seen are the replicas that the frame's checkpoint has
-// named so far.
+// takeIn applies one item of a segment. seen are the replicas that the frame's checkpoint has
+// listed so far.
 func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error {
 	r := l.replicas[i.member]
 	if r == nil {
@@ -193,7 +193,7 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 		if err != nil {
 			return err
 		}
-		// What was said of the replica before may be of one that was removed since.
+		// Earlier items may describe a replica that has since been removed, so keep only the entries.
 		r = &replica{first: r.first, entries: r.entries}
 		r.narrow(b.clip(i.member, n[0], n[1]))
 		seen[i.member] = true
@@ -228,7 +228,7 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 	return nil
 }
 
-// takeIn notes where the entries of an item are.
+// takeIn records the positions of an item's entries.
 func (r *replica) takeIn(s *segment, i item, b *bounds) error {
 	next := uint64(0)
 	err := i.entries(func(index uint64, at int64, length uint32) error {

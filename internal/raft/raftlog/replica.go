@@ -10,30 +10,30 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
-// position is where an entry is.
+// position is the location of an entry in the files.
 type position struct {
-	segment *segment // nil: nowhere, only while a log is read or if it is salvaged
+	segment *segment // nil for a missing entry, only during replay or in a salvaged log
 	at      int64
 	length  uint32
 }
 
-// replica is what the log holds of one.
+// replica is the log's in-memory state for one replica.
 type replica struct {
-	// bootstrap is nil for one that was never bootstrapped.
+	// bootstrap is nil if the replica was never bootstrapped.
 	bootstrap *raftpb.Bootstrap
 	state     raftpb.State
-	// snapshot is the newest, whose Index is 0 if there is none. It is nobody else's: dragonboat
-	// counts in a snapshot who uses it.
+	// snapshot is the newest snapshot. Its Index is 0 if there is none. It is a private copy, because
+	// dragonboat keeps a reference count inside each snapshot.
 	snapshot raftpb.Snapshot
-	// first is the index of the first of entries, or of the next to come.
+	// first is the index of entries[0], or of the next entry if there are none.
 	first   uint64
 	entries []position
 }
 
-// end is the index behind the last entry.
+// end returns the index after the last entry.
 func (r *replica) end() uint64 { return r.first + uint64(len(r.entries)) }
 
-// find returns where an entry is.
+// find returns the position of an entry.
 func (r *replica) find(index uint64) (position, bool) {
 	if index < r.first || index >= r.end() {
 		return position{}, false
@@ -42,7 +42,7 @@ func (r *replica) find(index uint64) (position, bool) {
 	return p, p.segment != nil
 }
 
-// reach makes room for the entry with an index, and all between it and those that there are.
+// reach extends entries to include index, and fills any gap with empty positions.
 func (r *replica) reach(index uint64) {
 	switch {
 	case len(r.entries) == 0:
@@ -56,7 +56,7 @@ func (r *replica) reach(index uint64) {
 	}
 }
 
-// put notes where the entry with an index is.
+// put records the position of the entry with an index.
 func (r *replica) put(index uint64, p position) {
 	r.reach(index)
 	at := &r.entries[index-r.first]
@@ -65,14 +65,14 @@ func (r *replica) put(index uint64, p position) {
 	p.segment.live += int64(p.length)
 }
 
-// drop tells a segment that it is no longer needed for the entry.
+// drop subtracts the entry from its segment's live bytes.
 func (p position) drop() {
 	if p.segment != nil {
 		p.segment.live -= int64(p.length)
 	}
 }
 
-// cutBehind drops the entries at and behind an index.
+// cutBehind drops the entries at and after an index.
 func (r *replica) cutBehind(index uint64) {
 	keep := min(max(index, r.first), r.end()) - r.first
 	for _, p := range r.entries[keep:] {
@@ -91,8 +91,8 @@ func (r *replica) cutBefore(index uint64) {
 	r.first = max(r.first, index)
 }
 
-// narrow drops the entries before first and behind last. Of those between that are not known yet
-// it notes that they are nowhere.
+// narrow drops the entries before first and after last. Entries in that range that have not been
+// seen yet get empty positions.
 func (r *replica) narrow(first, last uint64) {
 	r.cutBehind(last + 1)
 	r.cutBefore(first)
@@ -103,14 +103,14 @@ func (r *replica) narrow(first, last uint64) {
 	r.reach(last)
 }
 
-// install puts a snapshot in the place of all entries.
+// install replaces all entries with a snapshot.
 func (r *replica) install(ss raftpb.Snapshot) {
 	r.cutBehind(0)
 	r.first = ss.Index + 1
 	r.snapshot = clone(ss)
 }
 
-// clone returns a snapshot's record without its users.
+// clone copies a snapshot's record without its reference count.
 func clone(ss raftpb.Snapshot) (c raftpb.Snapshot) {
 	if err := c.Unmarshal(marshal(nil, &ss)); err != nil {
 		invariant.Violated("a snapshot's record can't be read: %v", err)
@@ -118,14 +118,14 @@ func clone(ss raftpb.Snapshot) (c raftpb.Snapshot) {
 	return c
 }
 
-// committed is the highest index that the log knows to be committed: a snapshot holds nothing
-// else.
+// committed returns the highest index that the log knows to be committed. A snapshot contains only
+// committed entries.
 func (r *replica) committed() uint64 { return max(r.state.Commit, r.snapshot.Index) }
 
-// errHole is a bug, or damage that no checksum shows.
+// errHole indicates a bug, or damage that no checksum detects.
 var errHole = errors.New("entries are missing")
 
-// check refuses a replica of which an entry is nowhere.
+// check returns an error if one of the replica's entries is missing.
 func (r *replica) check(m member) error {
 	for i, p := range r.entries {
 		if p.segment == nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/fsync"
 )
 
-// sparse is the part of a segment's length that its entries must have for it to stay: those of
-// an emptier one are written again.
+// sparse decides which segments are kept. If a segment's live entries take at most 1/sparse of
+// Options.SegmentBytes, they are copied and the segment is dropped.
 const sparse = 8
 
 // errClosed is returned by a log that was closed.
 var errClosed = errors.New("the Raft log is closed")
 
-// roll seals the last segment and begins the next. l.io must be held. Nobody else reads or
-// writes the log meanwhile.
+// roll seals the last segment and starts the next. l.io must be held. It blocks all other reads and
+// writes of the log.
 func (l *Log) roll() error {
 	l.reading.Lock()
 	defer l.reading.Unlock()
@@ -69,7 +69,7 @@ func (l *Log) rollLocked() error {
 	return l.remove(dropped)
 }
 
-// sealLocked writes and fsyncs what a segment still lacks, and closes it for writing.
+// sealLocked writes and fsyncs the segment's pending frames, and closes it for writing.
 func (l *Log) sealLocked(s *segment) error {
 	_, b, at, upto := l.take()
 	if len(b) > 0 {
@@ -87,9 +87,9 @@ func (l *Log) sealLocked(s *segment) error {
 	return s.seal()
 }
 
-// checkpoint begins a segment: what is needed of the others, all of the replicas that is no
-// entry, and the entries that are in a segment to be emptied or not known to be durable. It is one
-// frame, so that either all of it counts or nothing.
+// checkpoint writes a segment's first frame. It has the list of kept segments, each replica's state
+// except its entries, and copies of the entries that are in an emptied segment or not known to be
+// durable. It is a single frame, so that it takes effect atomically.
 func (l *Log) checkpoint(next *segment, kept []*segment, emptied map[*segment]bool) error {
 	b := beginFrame(nil)
 	for _, s := range kept {
@@ -150,8 +150,7 @@ func (l *Log) copyEntries(b []byte, m member, next *segment, emptied map[*segmen
 	return b, nil
 }
 
-// remove removes the files of segments that are no longer needed, or keeps one to be used
-// again.
+// remove deletes the files of segments that are no longer needed. It may keep one for reuse.
 func (l *Log) remove(dropped []*segment) error {
 	if err := closeAll(dropped); err != nil {
 		return err

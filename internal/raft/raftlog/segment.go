@@ -14,8 +14,8 @@ import (
 
 const (
 	suffix = ".log"
-	// maxFill is by how much a file grows at once, at the most: a write that does not change a
-	// file's length is synced without the file system's own log.
+	// maxFill is the most that a file is extended in advance. A write that does not change the file's
+	// length can be fsynced without a commit of the file system's journal.
 	maxFill = 256 << 10
 )
 
@@ -24,19 +24,19 @@ var zeros [maxFill]byte
 // segment is one file of a log.
 type segment struct {
 	number uint64
-	// id is the number and random bits behind it.
+	// id is the number followed by random bits.
 	id   uint64
 	path string
 	// file is for writing; nil once the segment is sealed.
 	file vfs.File
 	// reader is for reading.
 	reader vfs.File
-	// end is where the next frame begins, filled the file's length, and synced what is known
-	// to be durable.
+	// end is where the next frame begins, filled the file's length, and synced the length that is
+	// known to be durable.
 	end, filled, synced int64
-	// fill is by how much the file grows at once.
+	// fill is how far the file is extended in advance.
 	fill int64
-	// live is how many bytes there are of entries that are still needed.
+	// live is the total size of the entries that are still needed.
 	live int64
 	// inherited is set if an earlier process wrote the file. It is never recycled: after a failed fsync,
 	// the file system may drop later writes to the same blocks too.
@@ -58,7 +58,7 @@ func fileNumber(name string) (uint64, bool) {
 	return n, err == nil
 }
 
-// create makes a segment's file, of the one at old if that is not empty.
+// create creates a segment's file. It reuses the file at path old, unless old is empty.
 func (o Options) create(number uint64, old string) (*segment, error) {
 	fs := o.FS
 	s := &segment{
@@ -68,8 +68,8 @@ func (o Options) create(number uint64, old string) (*segment, error) {
 	if old != "" {
 		var err error
 		if s.file, err = fs.ReuseForWrite(old, s.path); err != nil {
-			o.NotReused(old, err) // a new file does as well
-			_ = fs.Remove(old)    // or it is removed at the next start
+			o.NotReused(old, err) // a new file works too
+			_ = fs.Remove(old)    // if this fails, the next start removes it
 		}
 	}
 	if s.file == nil {
@@ -89,7 +89,7 @@ func (o Options) create(number uint64, old string) (*segment, error) {
 	return s, nil
 }
 
-// write writes what belongs at an offset, which is not beyond what was written before.
+// write writes b at an offset, which must not leave a gap after the earlier writes.
 func (s *segment) write(b []byte, at int64) error {
 	if _, err := s.file.WriteAt(b, at); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (s *segment) write(b []byte, at int64) error {
 	return err
 }
 
-// read fills b with what is at an offset.
+// read fills b from an offset.
 func (s *segment) read(b []byte, at int64) error {
 	if s.unsynced != nil && at >= s.synced {
 		copy(b, s.unsynced[at-s.synced:])

@@ -10,10 +10,11 @@ import (
 
 var _ raftio.ILogDB = (*Log)(nil)
 
-// Name is what dragonboat writes down of a host's log. It refuses a log under another name.
+// Name is the name under which dragonboat records a host's log store. It refuses to open a log that
+// has another name.
 const Name = "latchkey-segments"
 
-// binaryFormat is dragonboat's number for the log's format, which it refuses to change.
+// binaryFormat is the log's format version for dragonboat, which rejects a change of it.
 const binaryFormat = 1
 
 // Name returns the name of the log store.
@@ -22,7 +23,7 @@ func (*Log) Name() string { return Name }
 // BinaryFormat returns the version of the log's format.
 func (*Log) BinaryFormat() uint32 { return binaryFormat }
 
-// at returns a replica, a new one if there is none. l.mu must be held.
+// at returns a replica, and creates it if needed. l.mu must be held.
 func (l *Log) at(m member) *replica {
 	r := l.replicas[m]
 	if r == nil {
@@ -49,8 +50,9 @@ func (l *Log) change(items func(b []byte) []byte) error {
 	return l.flush(number, true)
 }
 
-// SaveRaftState writes a step of Raft. All updates count or none. It returns when they are
-// durable, or, where only commit indexes moved, and past no change of a shard's members, at once.
+// SaveRaftState atomically writes the updates of one Raft step, and returns when they are durable.
+// It does not wait for the disk if only commit indexes have advanced, unless they commit a
+// membership change.
 func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 	l.mu.Lock()
 	if l.err != nil {
@@ -72,9 +74,10 @@ func (l *Log) SaveRaftState(updates []raftpb.Update, _ uint64) error {
 	return l.flush(number, durable)
 }
 
-// add adds an update to the frame, and reports whether it must be durable. That a change of the members is committed must be: Raft
-// learns it again from the others, but one that was removed may be gone, and its vote be needed where that is not known. base is the offset in
-// the segment of what l.pending begins with. l.mu must be held.
+// add adds an update to the frame, and reports whether it must be durable. The commit of a
+// membership change must be. Raft normally relearns the commit index from the other members, but a
+// removed member may be gone, and a replica that has forgotten the removal may need its vote. base
+// is the segment offset of l.pending. l.mu must be held.
 func (l *Log) add(u *raftpb.Update, base int64) (durable bool) {
 	settles := slices.ContainsFunc(u.CommittedEntries, changesMembers)
 	if len(u.EntriesToSave) == 0 && raftpb.IsEmptyState(u.State) && raftpb.IsEmptySnapshot(u.Snapshot) && !settles {
@@ -87,7 +90,7 @@ func (l *Log) add(u *raftpb.Update, base int64) (durable bool) {
 		durable = s.Term != r.state.Term || s.Vote != r.state.Vote
 		r.state = s
 	} else if settles && !raftpb.IsEmptyState(r.state) {
-		// Its commit index may have been written, and not be durable.
+		// The commit index may have been written without an fsync, so write it again.
 		l.pending = appendMessage(l.pending, kindState, m, &r.state)
 	}
 	durable = durable || settles
@@ -104,7 +107,7 @@ func (l *Log) add(u *raftpb.Update, base int64) (durable bool) {
 
 func changesMembers(e raftpb.Entry) bool { return e.IsConfigChange() }
 
-// addEntries adds entries, but for those that a snapshot holds. It reports whether there were
+// addEntries adds entries, except those that the snapshot covers. It reports whether there were
 // any. l.mu must be held.
 func (l *Log) addEntries(r *replica, m member, entries []raftpb.Entry, base int64) bool {
 	for len(entries) > 0 && entries[0].Index <= r.snapshot.Index && entries[0].Index < r.first {
@@ -125,7 +128,7 @@ func (l *Log) addEntries(r *replica, m member, entries []raftpb.Entry, base int6
 	return true
 }
 
-// SaveSnapshots writes what replicas' newest snapshots of their own state are.
+// SaveSnapshots records the newest snapshots that replicas have taken of their own state.
 func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 	return l.change(func(b []byte) []byte {
 		for i := range updates {
@@ -139,7 +142,7 @@ func (l *Log) SaveSnapshots(updates []raftpb.Update) error {
 	})
 }
 
-// SaveBootstrapInfo writes who a shard's first members are.
+// SaveBootstrapInfo records a shard's initial members.
 func (l *Log) SaveBootstrapInfo(shardID, replicaID uint64, bootstrap raftpb.Bootstrap) error {
 	m := member{shardID, replicaID}
 	return l.change(func(b []byte) []byte {
@@ -148,7 +151,7 @@ func (l *Log) SaveBootstrapInfo(shardID, replicaID uint64, bootstrap raftpb.Boot
 	})
 }
 
-// RemoveNodeData drops all that the log has of a replica.
+// RemoveNodeData deletes all of a replica's data.
 func (l *Log) RemoveNodeData(shardID, replicaID uint64) error {
 	m := member{shardID, replicaID}
 	return l.change(func(b []byte) []byte {
@@ -158,7 +161,7 @@ func (l *Log) RemoveNodeData(shardID, replicaID uint64) error {
 	})
 }
 
-// ImportSnapshot writes a snapshot in the place of all that the log has of a replica.
+// ImportSnapshot replaces all of a replica's data with a snapshot.
 func (l *Log) ImportSnapshot(ss raftpb.Snapshot, replicaID uint64) error {
 	m := member{ss.ShardID, replicaID}
 	return l.change(func(b []byte) []byte {
@@ -173,8 +176,8 @@ func (l *Log) ImportSnapshot(ss raftpb.Snapshot, replicaID uint64) error {
 	})
 }
 
-// RemoveEntriesTo drops the entries of a replica up to an index. Their space is used again when
-// a segment has none left that are needed.
+// RemoveEntriesTo drops the entries of a replica up to an index. Their space is reclaimed when
+// their segment is dropped.
 func (l *Log) RemoveEntriesTo(shardID, replicaID, index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

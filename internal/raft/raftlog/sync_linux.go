@@ -6,8 +6,7 @@ import (
 	"github.com/lni/vfs"
 )
 
-// syncData makes a file's content durable, and of what the file system knows of the file as much
-// as is needed to read it.
+// syncData makes a file's content durable, with the metadata that is needed to read it.
 func syncData(f vfs.File) error {
 	file, ok := f.(interface{ Fd() uintptr })
 	if !ok {

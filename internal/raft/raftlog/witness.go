@@ -77,8 +77,8 @@ type witnessed struct {
 	synced int64
 }
 
-// readWitness reads the witness. A log without a usable one is judged by its segments alone: an earlier
-// release wrote it, or a crash interrupted witness.begin.
+// readWitness reads the witness. A log without a usable one is checked against its segments alone:
+// an earlier release wrote it, or a crash interrupted witness.begin.
 func (o Options) readWitness() (witnessed, error) {
 	path := o.FS.PathJoin(o.Dir, witnessName)
 	file, err := o.FS.Open(path)
@@ -102,7 +102,7 @@ func (o Options) readWitness() (witnessed, error) {
 	return witnessed{id: id, synced: int64(f.synced)}, nil
 }
 
-// checkBegun refuses a log that lacks the witnessed segment and all later ones. newest is nil if no
+// checkBegun rejects a log that lacks the witnessed segment and all later ones. newest is nil if no
 // segment is readable.
 func (w witnessed) checkBegun(o Options, newest *segment) error {
 	number := w.id >> randomBits
@@ -116,7 +116,7 @@ func (w witnessed) checkBegun(o Options, newest *segment) error {
 	return w.lost(path, 0)
 }
 
-// checkEnd refuses a newest segment that ends before the witnessed offset. Otherwise it notes that
+// checkEnd rejects a newest segment that ends before the witnessed offset. Otherwise it notes that
 // offset as durable.
 func (w witnessed) checkEnd(newest *segment) error {
 	if newest.id != w.id {
