@@ -36,7 +36,7 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 	}
 }
 
-// accept shakes hands on a connection and serves its stream.
+// accept runs the handshake on a connection and serves its stream.
 func (m *Mesh) accept(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	g, err := m.answer(m.life.Context(), conn)
@@ -55,7 +55,7 @@ func (m *Mesh) accept(conn net.Conn) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	if !m.begun(g.Node, g.Process, &cancel) {
-		return // another process was faster
+		return // another process of the node connected first
 	}
 	defer m.ended(g.Node, &cancel)
 	if g.Purpose != asksToJoin && m.cfg.Admit(g.Hello) != nil {
@@ -80,11 +80,11 @@ func (m *Mesh) accept(conn net.Conn) {
 	m.logEnd(route{g.Node, g.Host}, g.Purpose, "inbound", serve(ctx, g, s))
 }
 
-// inbound is the called side's end of a stream.
+// inbound is the listener's end of a stream.
 type inbound struct{ *stream }
 
-// receive hands the messages of a stream to fn until ctx ends, which closes the connection, the
-// stream breaks, the caller is silent for too long or fn fails.
+// receive passes the stream's messages to fn. It returns when ctx ends (which closes the
+// connection), the stream breaks, the caller is silent for too long, or fn fails.
 func (s *inbound) receive(ctx context.Context, fn func([]byte) error) error {
 	s.extend = func() { _ = s.conn.SetReadDeadline(time.Now().Add(2 * s.timeout)) } // if this fails, so does the read
 	for {
@@ -104,13 +104,13 @@ func (s *inbound) receive(ctx context.Context, fn func([]byte) error) error {
 	}
 }
 
-// purpose returns what serves a stream of the greeting's purpose, nil if that is gone.
+// purpose returns the function that serves the greeting's type of stream, or nil if there is none.
 func (m *Mesh) purpose(g *greeting) func(context.Context, *greeting, *inbound) error {
 	if g.Purpose == carriesCalls {
 		return m.serveCalls
 	}
 	if g.Purpose == asksToJoin {
-		return nil // all has been said
+		return nil // the handshake was the whole exchange
 	}
 	m.mu.Lock()
 	w := m.wires[g.Host]
@@ -144,8 +144,8 @@ func (m *Mesh) leave(node uint64) {
 	}
 }
 
-// begun notes what ends a stream of a node, and ended that it has ended. begun returns false if another process
-// stands for the node.
+// begun registers the cancel function of a node's stream, and ended removes it. begun returns false
+// if another process is connected as that node.
 func (m *Mesh) begun(node uint64, process string, cancel *context.CancelFunc) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -168,7 +168,8 @@ func (m *Mesh) ended(node uint64, cancel *context.CancelFunc) {
 	}
 }
 
-// replace ends the node's older stream of calls, which it has given up.
+// replace registers a node's new stream of calls and ends the older one, which the node has
+// abandoned.
 func (m *Mesh) replace(node uint64, cancel *context.CancelFunc) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,7 +179,7 @@ func (m *Mesh) replace(node uint64, cancel *context.CancelFunc) {
 	m.callers[node] = cancel
 }
 
-// replaced forgets a stream of calls, unless it is not the newest any more.
+// replaced unregisters a stream of calls, unless a newer one has replaced it.
 func (m *Mesh) replaced(node uint64, cancel *context.CancelFunc) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -21,7 +21,8 @@ type Caller struct {
 	cards  [][]byte
 }
 
-// URLs returns the caller's peer URLs. ok is false unless it has the mesh's secret or one of the join secrets.
+// URLs returns the caller's peer URLs. ok is false unless the caller has the mesh's secret or one
+// of the join secrets.
 func (c Caller) URLs(joinSecrets []string) (urls []string, ok bool) {
 	if c.proved != nil {
 		return c.proved.URLs, true
@@ -55,7 +56,7 @@ func Cipher(secret []byte, purpose string) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// introduce says in an opening which keys this node has, and whether it has a cluster.
+// introduce adds to an opening which keys this node has, and whether it has a cluster.
 func (m *Mesh) introduce(o *opening, keys []Key) error {
 	for _, k := range keys {
 		o.Hints = append(o.Hints, hint(k.Peer, o.Nonce))
@@ -82,7 +83,8 @@ func (m *Mesh) introduce(o *opening, keys []Key) error {
 	return nil
 }
 
-// noteCaller tells Config.Called of a handshake that has ended. g is empty unless the caller has proved it.
+// noteCaller reports a finished handshake to Config.Called. g is empty unless the caller has
+// authenticated it.
 func (m *Mesh) noteCaller(conn net.Conn, o *opening, g *greeting) {
 	if m.cfg.Called == nil || o.Node == 0 || o.New || m.cfg.ClusterID() != 0 {
 		return

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 )
 
-// channel is the caller's end of a stream that was let in.
+// channel is the caller's end of a stream that was admitted.
 type channel struct {
 	*stream
 
@@ -20,14 +20,14 @@ type channel struct {
 	process string
 	// life is canceled when the stream ends, with the reason as its cause. It runs the heartbeats.
 	life *lifetime.Lifetime
-	// silence fires when the other side has said nothing for too long.
+	// silence fires when the other side has sent nothing for too long.
 	silence *time.Timer
-	// unhook lets go of the mesh's context.
+	// unhook detaches the stream from the mesh's context.
 	unhook func() bool
 }
 
-// open opens a stream to a node. ctx bounds the stream's life. errNoListener says that nobody
-// listens at any of the node's URLs.
+// open opens a stream to a node. ctx bounds the stream's life. It returns errNoListener if all of
+// the node's URLs refuse the connection.
 func (m *Mesh) open(ctx context.Context, g greeting) (*channel, error) {
 	urls := m.cfg.URLs(g.To)
 	if len(urls) == 0 {
@@ -84,7 +84,7 @@ func (ch *channel) watchSilence() {
 	ch.extend = func() { ch.silence.Reset(ch.timeout) }
 }
 
-// connect shakes hands on a new connection.
+// connect dials a new connection and runs the handshake.
 func (m *Mesh) connect(ch *channel, e endpoint, g greeting) error {
 	conn, err := m.dial(ch.life.Context(), e)
 	if err != nil {
@@ -132,7 +132,7 @@ func (m *Mesh) dial(ctx context.Context, e endpoint) (net.Conn, error) {
 	return secure, nil
 }
 
-// clientTLS returns what a connection is made with.
+// clientTLS returns the TLS configuration for an outgoing connection.
 func (m *Mesh) clientTLS() (*tls.Config, error) {
 	if m.cfg.TLS == nil {
 		return nil, errNoTLS
@@ -140,7 +140,7 @@ func (m *Mesh) clientTLS() (*tls.Config, error) {
 	return m.cfg.TLS()
 }
 
-// receive returns the next message that says something.
+// receive returns the next message that is not a heartbeat.
 func (ch *channel) receive() ([]byte, error) {
 	for {
 		b, err := ch.stream.receive()
@@ -162,7 +162,7 @@ func (ch *channel) send(b []byte) error {
 	return nil
 }
 
-// cause prefers the reason for which the stream was given up.
+// cause returns the reason for which the stream was canceled, or else err.
 func (ch *channel) cause(err error) error {
 	if ch.life.Context().Err() != nil {
 		return context.Cause(ch.life.Context())
@@ -170,7 +170,7 @@ func (ch *channel) cause(err error) error {
 	return err
 }
 
-// close gives the stream and its connection back.
+// close closes the stream and its connection.
 func (ch *channel) close() {
 	ch.silence.Stop()
 	ch.unhook()

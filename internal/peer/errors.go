@@ -6,15 +6,17 @@ import (
 )
 
 var (
-	// ErrUnsent is returned for a call that the other node certainly does not carry out.
+	// ErrUnsent is returned for a call that the other node has not run and never will.
 	ErrUnsent = errors.New("peer: the call was not sent")
-	// ErrLost is returned for a call that the other node may carry out, or may have.
+	// ErrLost is returned for a call whose outcome is unknown: the other node may have run it, or may
+	// still do so.
 	ErrLost = errors.New("peer: the call was lost")
-	// ErrTooLarge is returned for a request that no message can hold.
+	// ErrTooLarge is returned for a request that does not fit into a message.
 	ErrTooLarge = errors.New("peer: the request is too large")
-	// ErrBarred is what Config.Admit wraps for a node that will never be admitted as it is.
+	// ErrBarred is wrapped by Config.Admit if retrying cannot get the node admitted.
 	ErrBarred = errors.New("peer: the node is not admitted")
-	// ErrRemoved is what Config.Admit wraps for a node that was removed from the cluster. The text is etcd's.
+	// ErrRemoved is wrapped by Config.Admit for a node that was removed from the cluster. The text is
+	// etcd's.
 	ErrRemoved = errors.New("the member has been permanently removed from the cluster")
 
 	errClosed      = errors.New("closed")
@@ -30,14 +32,14 @@ var (
 	errChunk       = errors.New("the peer rejected the snapshot")
 )
 
-// RefusalKind says why a node was not let in.
+// RefusalKind says why a node was rejected.
 type RefusalKind string
 
-// The kinds of refusals. They are spoken between versions.
+// The kinds of refusals. Their values are part of the peer protocol.
 const (
 	// RefusedCluster is for a node of another cluster.
 	RefusedCluster RefusalKind = "cluster"
-	// RefusedBarred is for a node that will never be admitted as it is.
+	// RefusedBarred is for a node that retrying cannot get admitted.
 	RefusedBarred RefusalKind = "barred"
 	// RefusedRemoved is for a node that was removed from the cluster.
 	RefusedRemoved RefusalKind = "removed"
@@ -46,24 +48,24 @@ const (
 	RefusedAddress RefusalKind = "address"
 	// RefusedDuplicate is for a process while another one responds as the same member.
 	RefusedDuplicate RefusalKind = "duplicate"
-	// RefusedOther is for anything else, which may pass.
+	// RefusedOther is for any other reason, which may be temporary.
 	RefusedOther RefusalKind = "other"
 )
 
-// RefusedError is what another node answers that does not let this one in.
+// RefusedError reports that another node has rejected this one.
 type RefusedError struct {
-	// Node is the node that was to be reached.
+	// Node is the node that was dialed.
 	Node uint64
-	// Kind tells what to do from what to wait for.
+	// Kind lets the caller decide whether to act or to wait and retry.
 	Kind RefusalKind
-	// Text is the other node's, for people.
+	// Text is the other node's explanation, for people.
 	Text string
-	// Proved says that who refused has proved to know the cluster's secret. Anybody may be the
-	// one who has not.
+	// Proved says that the rejecting node has proved that it knows the cluster's secret. Otherwise
+	// the refusal may come from anyone.
 	Proved bool
 }
 
-// Error says who refused and why.
+// Error names the rejecting node and its reason.
 func (e *RefusedError) Error() string {
 	if e.Node == 0 { // a joining node does not know the members' IDs
 		return "a member rejected this node: " + e.Text

@@ -14,22 +14,23 @@ import (
 	"time"
 )
 
-// The handshake comes before anything else on a connection, TLS apart:
+// The handshake is the first exchange on a connection, after TLS:
 //
-//	caller  preface, opening    whom it wants to reach, who it says it is, which versions of the
-//	                            protocol it speaks, a nonce
-//	called  challenge           who it is, a nonce; proved
-//	caller  greeting            its data directory, what the stream is for; proved
-//	called  decision            its data directory, or why the caller is not let in; proved
+//	caller  preface, opening  the target's ID, the caller's claimed ID, its protocol versions, a nonce
+//	called  challenge         its ID and a nonce; authenticated
+//	caller  greeting          its data directory ID and the stream's purpose; authenticated
+//	called  decision          its data directory ID, or why it rejects the caller; authenticated
 //
-// A proof is the HMAC-SHA256, by the cluster's secret, of who speaks as what and of all that
-// both have said so far: ids, nonces and the message itself. So it is of no use on any other
-// connection, in the other direction or to another node. Who relays the bytes of two nodes
-// connects these two with each other and nobody else; on a connection without TLS they can also
-// change what is said after the handshake. The caller says nothing readable but ids, and whether it has a
-// cluster, before the other side has proved itself, and the called side nothing but its id.
+// An authenticated message carries a proof: an HMAC-SHA256, keyed with the cluster's secret, of the
+// sender's role and the whole transcript so far, including IDs, nonces and the message itself. A
+// proof therefore cannot be replayed on another connection, in the other direction or to another
+// node. An intermediary that relays the bytes of two nodes can only connect those two with each
+// other. Without TLS, it can also modify the traffic after the handshake.
+//
+// Until the other side has authenticated itself, the caller reveals only IDs and whether it has a
+// cluster, and the called side reveals only its ID.
 
-// preface begins a connection. What follows may differ from one protocol to the next.
+// preface starts every connection. What follows may differ between protocol versions.
 const preface = "latchkey peer \r\n"
 
 const (
@@ -39,7 +40,7 @@ const (
 	nonceBytes = 32
 )
 
-// role says what a proof is for.
+// role identifies the handshake step that a proof belongs to.
 type role string
 
 const (
@@ -48,18 +49,18 @@ const (
 	asDecision role = "verdict"
 )
 
-// opening is the first message of a handshake. It is not proved.
+// opening is the first message of a handshake. It is not authenticated.
 type opening struct {
-	// versions are those that the caller speaks.
+	// versions are those that the caller supports.
 	versions
-	// Node is the caller and To the node that is to be reached.
+	// Node is the caller, and To the node that it expects to reach.
 	Node  uint64 `json:"node"`
 	To    uint64 `json:"to"`
 	Nonce []byte `json:"nonce"`
 	// Guest says that the caller uses guestSecret.
 	Guest bool `json:"guest,omitempty"`
-	// New says that the caller has no cluster. Otherwise Card has its encrypted peer URLs (caller.go).
-	// Earlier releases send neither.
+	// New says that the caller has no cluster. Otherwise Card has its encrypted peer URLs
+	// (caller.go). Old releases send neither.
 	New  bool   `json:"new,omitempty"`
 	Card []byte `json:"card,omitempty"`
 	// NextCard is Card for the preferred key, if that is not the current one.
@@ -73,13 +74,13 @@ func (o *opening) cards() [][]byte { return [][]byte{o.Card, o.NextCard} }
 // joins reports whether the caller proves a join secret.
 func (o *opening) joins() bool { return o.Node == 0 && o.To == 0 }
 
-// challenge answers an opening.
+// challenge is the response to an opening.
 type challenge struct {
-	// Protocol is the version that both speak from now on, 0 in a refusal.
+	// Protocol is the version that both sides use from now on, or 0 in a refusal.
 	Protocol int    `json:"protocol,omitempty"`
 	Node     uint64 `json:"node"`
 	Nonce    []byte `json:"nonce"`
-	// Refused is empty for a caller that may go on.
+	// Refused is empty if the caller may continue.
 	Refused RefusalKind `json:"refused,omitempty"`
 	Text    string      `json:"text,omitempty"`
 }
@@ -88,7 +89,7 @@ type challenge struct {
 type handshake struct {
 	conn   net.Conn
 	secret []byte
-	// said is all that both sides have said, proofs included.
+	// said is the transcript: all bytes that both sides have sent, including proofs.
 	said []byte
 }
 
@@ -126,8 +127,8 @@ func (h *handshake) receive(v any) error {
 	return decodeGreeting(b, v)
 }
 
-// receiveProved reads a message with a proof, and reports whether that is right. Where it is
-// not, nothing is decoded.
+// receiveProved reads a message with a proof, and reports whether the proof is valid. If not, it
+// decodes nothing.
 func (h *handshake) receiveProved(as role, v any) (bool, error) {
 	key, err := h.receiveProvedBy([]Key{{Peer: h.secret}}, as, v)
 	return key != nil, err
@@ -182,7 +183,7 @@ func (h *handshake) read(b []byte) error {
 	return nil
 }
 
-// proof returns what only a node of the cluster can say now.
+// proof returns the HMAC of the transcript so far, which only a holder of the secret can compute.
 func (h *handshake) proof(as role) []byte {
 	mac := hmac.New(sha256.New, h.secret)
 	mac.Write(binary.BigEndian.AppendUint32(nil, uint32(len(as)))) //nolint:gosec // a constant's length
@@ -197,13 +198,13 @@ func nonce() []byte {
 	return b
 }
 
-// bound ends what a handshake waits for when ctx ends. stop lifts that again, and reports
-// whether ctx had not ended before.
+// bound interrupts the handshake's reads and writes when ctx ends. stop undoes that, and returns
+// false if ctx has already ended.
 func bound(ctx context.Context, conn net.Conn) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
 }
 
-// call makes the caller's side of the handshake on a new connection.
+// call runs the caller's side of the handshake on a new connection.
 func (m *Mesh) call(conn net.Conn, g greeting) error {
 	h, keys := &handshake{conn: conn}, m.cfg.keys()
 	if _, err := conn.Write([]byte(preface)); err != nil {
@@ -256,8 +257,8 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	return m.checkDialed(&g, v.Process)
 }
 
-// answer makes the called side of the handshake. On success the caller is counted among the
-// nodes with inbound connections.
+// answer runs the called side of the handshake. On success, the connection counts towards the
+// caller's limit, and must be released with leave.
 func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	if err := m.secure(conn); err != nil {
 		return nil, err
@@ -333,5 +334,5 @@ func (m *Mesh) judgeCaller(ctx context.Context, conn net.Conn, o *opening, g *gr
 	return m.judgeProcess(ctx, conn, g)
 }
 
-// notAdmitted returns what a handshake ends with that let nobody in.
+// notAdmitted returns the error of a handshake that rejected the caller.
 func notAdmitted(v *decision) error { return fmt.Errorf("%w: %s", errNotAdmitted, v.Text) }

@@ -6,25 +6,25 @@ import (
 	"fmt"
 )
 
-// What streams carry has a version. A node speaks all from oldestProtocol to protocol; two
-// nodes speak the newest that both do. So a version may be left behind only when nodes that
-// speak no later one need not be let in any more.
+// The peer protocol is versioned. A node supports all versions from oldestProtocol to protocol, and
+// two nodes use the newest that both support. So a version may be dropped only when nodes that
+// support no later one no longer need to be admitted.
 const (
 	protocol       = 2
 	oldestProtocol = 2
 )
 
-// versions are those of the protocol that a node speaks.
+// versions is the range of protocol versions that a node supports.
 type versions struct {
 	// Protocol is the newest, and Oldest the oldest; 0 stands for the newest.
 	Protocol int `json:"protocol"`
 	Oldest   int `json:"oldest,omitempty"`
 }
 
-// spoken are the versions that this node speaks.
+// spoken are the versions that this node supports.
 var spoken = versions{protocol, oldestProtocol}
 
-// common returns the newest version that both speak, 0 if there is none.
+// common returns the newest version that both support, or 0 if there is none.
 func (v versions) common(other versions) int {
 	newest := min(v.Protocol, other.Protocol)
 	if newest < v.oldest() || newest < other.oldest() {
@@ -49,40 +49,43 @@ const (
 	carriesCalls    purpose = "calls"
 	carriesMessages purpose = "messages"
 	carriesSnapshot purpose = "snapshot"
-	// asksToJoin carries nothing: the handshake says all (join.go).
+	// asksToJoin carries nothing after the handshake, which contains the request and its response
+	// (join.go).
 	asksToJoin purpose = "join"
 )
 
-// Hello is what a node says of itself to another that has proved to be of its cluster.
+// Hello describes a node to a peer that has proved that it knows the cluster's secret.
 type Hello struct {
 	// Cluster is the cluster's id, 0 while the node does not know it.
 	Cluster uint64 `json:"cluster,omitempty"`
-	// Node is the node's id and Instance that of its data directory.
+	// Node is the node's ID, and Instance its data directory ID.
 	Node     uint64 `json:"node"`
 	Instance string `json:"instance"`
-	// Process is drawn at random for each mesh. Earlier releases send none.
+	// Process is a random ID of the mesh, which distinguishes processes of the same node.
 	Process string `json:"process,omitempty"`
-	// Membership is the zero value for a program that does not say it.
+	// Membership is the zero value if the node does not send it.
 	Membership
 }
 
-// Membership is what a node knows of the members, for another that may know less.
+// Membership is a node's view of the membership, for a peer whose view may be older.
 type Membership struct {
-	// Version counts the changes of the members that it knows.
+	// Version counts the membership changes that the node knows.
 	Version uint64 `json:"members,omitempty"`
-	// URLs are where it is reached.
+	// URLs are its peer URLs.
 	URLs []string `json:"urls,omitempty"`
 	// Zone is its failure domain, if it has one.
 	Zone string `json:"zone,omitempty"`
-	// Other is the instance of the data directory of the node that it talks to, empty if it does not know that one.
+	// Other is the data directory ID that the node has on record for the recipient, or empty if it
+	// has none.
 	Other string `json:"other,omitempty"`
-	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs an earlier release.
+	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs
+	// an old release.
 	Initial uint64 `json:"initial,omitempty"`
 	// FoundingVersion is the highest version at which the node would create a cluster. Releases up to 1.1 send none, and 1.2 sends none in a cluster from format 1.
 	FoundingVersion uint32 `json:"founding_version,omitempty"`
 	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`
-	// Veto is why the node lets no empty cluster be created. Held is then set too, for earlier releases.
+	// Veto is the node's reason to forbid the creation of an empty cluster. Held is then set too.
 	Veto string `json:"veto,omitempty"`
 	// ClockAbove is that of the node's datadir.Predecessor.
 	ClockAbove int64 `json:"clock_above,omitempty"`
@@ -93,14 +96,14 @@ type Membership struct {
 // greeting says what a connection is for.
 type greeting struct {
 	Hello
-	// To is the node that is to be reached.
+	// To is the node that the caller expects to reach.
 	To      uint64  `json:"-"`
 	Purpose purpose `json:"purpose"`
 	// Host is the Raft host whose frames the stream carries.
 	Host string `json:"host,omitempty"`
-	// Join is what a node says that is no member yet.
+	// Join is the request of a node that is not a member yet.
 	Join *Joining `json:"join,omitempty"`
-	// Probe says that the connection ends after the handshake. Earlier releases ignore it.
+	// Probe says that the connection ends after the handshake. Old releases ignore it.
 	Probe bool `json:"probe,omitempty"`
 	// seen, if not nil, receives the called node's ID and decision (probe.go).
 	seen *decision
@@ -110,28 +113,28 @@ type greeting struct {
 	key Key
 }
 
-// decision answers a greeting.
+// decision is the response to a greeting.
 type decision struct {
 	Hello
-	// Refused is empty for a node that is let in.
+	// Refused is empty if the caller is admitted.
 	Refused RefusalKind `json:"refused,omitempty"`
 	Text    string      `json:"text,omitempty"`
-	// Admission is what a node is told that asks to join.
+	// Admission is the response to a join request.
 	Admission []byte `json:"admission,omitempty"`
 	// key is the one that the called node has proved. The caller sets it.
 	key Key
 }
 
-// anotherToken says that a node does not know the cluster's secret.
+// anotherToken is the refusal text for a node that does not know the cluster's secret.
 const anotherToken = "it was started with a different --initial-cluster-token, or the two nodes were not both restored " +
 	"from the same backup with the same flags"
 
-// wrongNode says that a node was reached instead of another.
+// wrongNode returns the refusal text for a caller that has reached another node than it expected.
 func wrongNode(want, found uint64) string {
 	return fmt.Sprintf("it expected node %x at this address, but this is node %x; check the peer URLs", want, found)
 }
 
-// hello is what this node says of itself to another now.
+// hello returns this node's current Hello for a peer.
 func (m *Mesh) hello(other uint64) Hello {
 	h := Hello{Cluster: m.cfg.ClusterID(), Node: m.cfg.Node, Instance: m.cfg.Instance, Process: m.process}
 	if m.cfg.Membership != nil {
@@ -144,7 +147,8 @@ func refuse(kind RefusalKind, format string, args ...any) *decision {
 	return &decision{Refused: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// judgeOpening returns why a caller that has proved nothing may not go on, nil if it may.
+// judgeOpening returns the refusal of a caller that is not authenticated yet, or nil if it may
+// continue.
 func (m *Mesh) judgeOpening(o *opening) *decision {
 	if spoken.common(o.versions) == 0 {
 		return refuse(RefusedOther, "it supports %v of the peer protocol, this node supports %v", o.versions, spoken)
@@ -152,8 +156,8 @@ func (m *Mesh) judgeOpening(o *opening) *decision {
 	return nil
 }
 
-// judge returns why the sender of a greeting, who has proved to know the secret, is not let
-// in, nil if it is. Probe depends on the order of the checks.
+// judge returns the refusal of an authenticated caller's greeting, or nil to admit it. Probe
+// depends on the order of the checks.
 func (m *Mesh) judge(o *opening, g *greeting) *decision {
 	cluster := m.cfg.ClusterID()
 	switch {
@@ -185,8 +189,7 @@ func kindOf(err error) RefusalKind {
 	return RefusedOther
 }
 
-// fits returns why nothing here serves a stream of the greeting's purpose, nil if something
-// does.
+// fits returns a refusal if this node cannot serve the greeting's type of stream, or nil.
 func (m *Mesh) fits(g *greeting) *decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -198,12 +201,12 @@ func (m *Mesh) fits(g *greeting) *decision {
 			return refuse(RefusedOther, "Raft host %q has not started yet", g.Host)
 		}
 		return nil
-	case asksToJoin: // judged before
+	case asksToJoin: // checked earlier
 	}
 	return refuse(RefusedOther, "unknown stream purpose %q", g.Purpose)
 }
 
-// meet judges the decision of the node that was to be reached, which has proved itself.
+// meet checks the authenticated decision of the node that was dialed.
 func (m *Mesh) meet(node uint64, v *decision) error {
 	if v.Refused != "" {
 		return &RefusedError{Node: node, Kind: v.Refused, Text: v.Text, Proved: true}

@@ -8,18 +8,18 @@ import (
 	"net"
 )
 
-// Joining is what a node says that is to become a member. It has no id yet.
+// Joining is the request of a node that wants to become a member. The node has no ID yet.
 type Joining struct {
-	// PeerURLs are where it will be reached: they name the member that it is to be.
+	// PeerURLs are the node's peer URLs. They identify the member that it wants to become.
 	PeerURLs []string `json:"peer_urls"`
-	// Instance is that of its data directory, and Version the newest cluster version that it speaks.
+	// Instance is its data directory ID, and Version the highest cluster version that it supports.
 	Instance string `json:"instance"`
 	Version  uint32 `json:"version"`
-	// Members are the peer URLs of each member that it was told of, itself among them.
+	// Members are the peer URLs of each member in its configuration, including itself.
 	Members [][]string `json:"members"`
 	// Name is set if the node asks to be added automatically.
 	Name string `json:"name,omitempty"`
-	// Repair is set instead of Name by a node with damaged data, so that earlier releases reject the request.
+	// Repair is set instead of Name by a node with damaged data.
 	Repair *Repair `json:"repair,omitempty"`
 	// Status requests Config.Status instead of an admission.
 	Status bool `json:"status,omitempty"`
@@ -33,13 +33,13 @@ type Joining struct {
 
 	// GuestKey is the public key of a node without the token (guest.go).
 	GuestKey []byte `json:"guest_key,omitempty"`
-	// admission is what it was told.
+	// admission receives the member's response.
 	admission []byte
 }
 
 // Repair describes a node that asks to replace its own member.
 type Repair struct {
-	// Name is empty in an inquiry, so that earlier releases reject that.
+	// Name is empty in an inquiry.
 	Name string `json:"name"`
 	// Cluster is the cluster of its data, or 0 if that is unknown.
 	Cluster uint64 `json:"cluster,string"`
@@ -80,7 +80,7 @@ func (m *Mesh) serveJoin(ctx context.Context, conn net.Conn, g *greeting, join f
 	return join(ctx, j)
 }
 
-// judgeJoining returns why a node that asks to join is not heard, nil if it is.
+// judgeJoining returns the refusal of a join or status request, or nil if it may be served.
 func (m *Mesh) judgeJoining(o *opening, g *greeting) *decision {
 	switch status := g.Join != nil && g.Join.Status; {
 	case status && (m.cfg.Status == nil || o.Guest):

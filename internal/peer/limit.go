@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// maxUnproved bounds the connections that have not shaken hands yet.
+// maxUnproved bounds the connections that have not completed the handshake.
 const maxUnproved = 128
 
-// unproved holds the connections of those who have not shown yet that they know the
-// cluster's secret. Where there are too many the oldest of the host that has most is closed:
-// nodes are quick, and who holds connections for nothing, or opens many, keeps nobody out who
-// comes from elsewhere.
+// unproved holds the connections that have not proved yet that they know the cluster's secret. If
+// there are too many, it closes the oldest connection of the host that has the most. Real nodes
+// finish the handshake quickly, so a host that holds idle connections or opens many cannot lock out
+// other hosts.
 type unproved struct {
 	mu sync.Mutex
-	// order holds them, oldest first, and at where each is; protected by mu.
+	// order lists the connections, oldest first, and at indexes that list; protected by mu.
 	order *list.List
 	at    map[net.Conn]*list.Element
-	// closed says that no more are let in; protected by mu.
+	// closed rejects new connections; protected by mu.
 	closed bool
 }
 
@@ -27,12 +27,12 @@ func newUnproved() *unproved {
 	return &unproved{order: list.New(), at: make(map[net.Conn]*list.Element)}
 }
 
-// add takes a new connection in.
+// add registers a new connection.
 func (u *unproved) add(c net.Conn) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed {
-		_ = c.Close() // whoever serves finds out
+		_ = c.Close() // the handshake then fails
 		return
 	}
 	u.at[c] = u.order.PushBack(c)
@@ -41,7 +41,7 @@ func (u *unproved) add(c net.Conn) {
 	}
 }
 
-// crowdLocked returns the oldest connection of the host that has most. u.mu must be held.
+// crowdLocked returns the oldest connection of the host that has the most. u.mu must be held.
 func (u *unproved) crowdLocked() (oldest *list.Element) {
 	count := make(map[string]int)
 	for c := range u.at {
@@ -56,7 +56,7 @@ func (u *unproved) crowdLocked() (oldest *list.Element) {
 	return oldest
 }
 
-// hostOf returns where a connection comes from, "" where that is not known.
+// hostOf returns a connection's remote host, or "" if it is unknown.
 func hostOf(c net.Conn) string {
 	if a := c.RemoteAddr(); a != nil {
 		if host, _, err := net.SplitHostPort(a.String()); err == nil {
@@ -66,7 +66,8 @@ func hostOf(c net.Conn) string {
 	return ""
 }
 
-// done forgets a connection whose handshake is over, or that of TLS on it.
+// done unregisters a connection whose handshake has ended. c may be the TLS connection that wraps
+// it.
 func (u *unproved) done(c net.Conn) {
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
 		c = t.NetConn()
@@ -96,8 +97,7 @@ func (u *unproved) closeLocked(e *list.Element) {
 	_ = c.Close()
 }
 
-// bounded is a listener whose connections have a while for all that comes before they are
-// proved, TLS included.
+// bounded is a listener that sets a deadline for each connection's handshake, including TLS.
 type bounded struct {
 	net.Listener
 
@@ -112,7 +112,7 @@ func (b bounded) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	if err := c.SetDeadline(time.Now().Add(b.within)); err != nil {
-		_ = c.Close() // gone already; whoever serves finds out
+		_ = c.Close() // already broken; the handshake then fails
 	}
 	b.unproved.add(c)
 	return c, nil

@@ -18,11 +18,13 @@ type Probed struct {
 	OtherCluster bool
 }
 
-// Probe asks the peer at urls whether it has a cluster other than the given one. cfg.Secret is the secret of
-// a join request. If the peer has another one, the error is a RefusedError that is not Proved.
+// Probe asks the peer at urls whether it has a cluster other than the given one. cfg.Secret is the
+// secret of a join request. If the peer has another one, the error is a RefusedError that is not
+// Proved.
 //
-// Earlier releases know no probe, so it is a handshake that every release rejects, in one of two ways: judge
-// compares the cluster IDs first, and then finds that the caller expected no node.
+// Probe must also detect a cluster of an old release, which has no probe request. So it is a
+// handshake that every release rejects, in one of two ways: judge compares the cluster IDs first,
+// and then finds that the caller expected no node.
 func Probe(ctx context.Context, cfg Config, urls []string, cluster uint64) (Probed, error) {
 	cfg.Node, cfg.Membership = 0, nil
 	var seen decision
@@ -33,8 +35,9 @@ func Probe(ctx context.Context, cfg Config, urls []string, cluster uint64) (Prob
 	return Probed{Node: seen.Node, OtherCluster: seen.Refused == RefusedCluster}, nil
 }
 
-// Greet connects to a peer as cfg.Node, which has no cluster yet, and returns the peer's Hello. If the peer does
-// not admit the node, the error is a RefusedError. A peer of an earlier release drops that node's stream of calls.
+// Greet connects to a peer as cfg.Node, which has no cluster yet, and returns the peer's Hello. If
+// the peer does not admit the node, the error is a RefusedError. A peer of an old release drops
+// that node's stream of calls.
 func Greet(ctx context.Context, cfg Config, urls []string, node uint64) (Hello, error) {
 	var seen decision
 	err := visit(ctx, cfg, urls, 0, greeting{To: node, Purpose: carriesCalls, Probe: true, seen: &seen})

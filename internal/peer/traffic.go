@@ -2,24 +2,24 @@ package peer
 
 import "time"
 
-// Traffic is told what passes between this node and another. Its methods must not block.
-// Bytes are those of messages, without what frames and TLS add.
+// Traffic observes the traffic between this node and a peer. Its methods must not block. Byte
+// counts cover only the messages, without framing and TLS.
 type Traffic interface {
-	// Sent tells of bytes handed to a stream, Received of those that came.
+	// Sent reports bytes written to a stream, and Received bytes read from one.
 	Sent(bytes int)
 	Received(bytes int)
-	// SendFailed tells of a stream to the node that could not be opened, or broke.
+	// SendFailed reports a stream to the node that could not be opened, or broke.
 	SendFailed()
 	// ConnectFailing reports whether new connections to the node fail although an existing one works.
 	ConnectFailing(failing bool)
-	// RoundTrip tells how long the node took to answer a ping.
+	// RoundTrip reports the round-trip time of a ping.
 	RoundTrip(took time.Duration)
 }
 
-// pingInterval lies between two pings on a stream of calls.
+// pingInterval is the time between two pings on a stream of calls.
 const pingInterval = 3 * time.Second
 
-// uncounted is for who does not want to know.
+// uncounted is a Traffic that ignores everything.
 type uncounted struct{}
 
 var _ Traffic = uncounted{}

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// snapshotTimeout bounds how long the other node may take for one part of a snapshot.
+// snapshotTimeout bounds how long the other node may take for one chunk of a snapshot.
 const snapshotTimeout = time.Minute
 
-// route names the Raft host of one name on another node.
+// route identifies a Raft host on another node.
 type route struct {
 	node uint64
 	host string
@@ -24,9 +24,10 @@ type Wire struct {
 	m    *Mesh
 	host string
 
-	// using is held, shared, while a frame is handed over.
+	// using is read-locked while a frame is being delivered.
 	using sync.RWMutex
-	// message and chunk take what comes; nil where nobody listens; protected by using.
+	// message and chunk receive incoming frames. They are nil unless the wire listens; protected by
+	// using.
 	message func(from uint64, frame []byte)
 	chunk   func(from uint64, frame []byte) bool
 }
@@ -34,9 +35,9 @@ type Wire struct {
 // Wire returns the wire of the Raft hosts of a name.
 func (m *Mesh) Wire(host string) *Wire { return &Wire{m: m, host: host} }
 
-// Listen hands frames that come to message, and parts of snapshots to chunk, which says
-// whether it took the part; all parts of one stream one after the other. Until then the
-// hosts of other nodes are not let in.
+// Listen passes incoming frames to message, and snapshot chunks to chunk, which reports whether it
+// accepted the chunk. The chunks of one stream are delivered in sequence. Until Listen is called,
+// streams from other nodes' hosts are rejected.
 func (w *Wire) Listen(message func(from uint64, frame []byte), chunk func(from uint64, frame []byte) bool) {
 	w.using.Lock()
 	w.message, w.chunk = message, chunk
@@ -46,7 +47,7 @@ func (w *Wire) Listen(message func(from uint64, frame []byte), chunk func(from u
 	w.m.wires[w.host] = w
 }
 
-// StopListening ends what Listen began: when it returns nothing is handed over any more.
+// StopListening undoes Listen. Nothing is delivered after it returns.
 func (w *Wire) StopListening() {
 	w.m.mu.Lock()
 	delete(w.m.wires, w.host)
@@ -56,7 +57,7 @@ func (w *Wire) StopListening() {
 	w.message, w.chunk = nil, nil
 }
 
-// serveMessages takes the frames of a stream.
+// serveMessages delivers the frames of a stream.
 func (w *Wire) serveMessages(ctx context.Context, g *greeting, s *inbound) error {
 	return s.receive(ctx, func(b []byte) error {
 		w.using.RLock()
@@ -69,7 +70,7 @@ func (w *Wire) serveMessages(ctx context.Context, g *greeting, s *inbound) error
 	})
 }
 
-// serveSnapshot takes the parts of a snapshot.
+// serveSnapshot delivers and acknowledges the chunks of a snapshot.
 func (w *Wire) serveSnapshot(ctx context.Context, g *greeting, s *inbound) error {
 	take := func(b []byte) bool {
 		w.using.RLock()
@@ -99,7 +100,7 @@ type Messages struct {
 	sending atomic.Int32
 }
 
-// Connect returns a stream of frames to a node, which lasts as long as ctx at the most. It needs no new
+// Connect returns a stream of frames to a node, which ends with ctx at the latest. It needs no new
 // connection if the node is reached and both wires listen.
 func (w *Wire) Connect(ctx context.Context, node uint64) (*Messages, error) {
 	r := route{node, w.host}
@@ -119,7 +120,7 @@ func (w *Wire) Connect(ctx context.Context, node uint64) (*Messages, error) {
 	return s, nil
 }
 
-// Send sends a frame. It waits while the other node takes none, and fails once the stream is
+// Send sends a frame. It blocks while the other node does not read, and fails once the stream is
 // broken.
 func (s *Messages) Send(frame []byte) error {
 	if s.ctx.Err() != nil {
@@ -139,16 +140,16 @@ func (s *Messages) Close() {
 	s.release()
 }
 
-// Snapshot is a stream of the parts of a snapshot to another node.
+// Snapshot is a stream of a snapshot's chunks to another node.
 type Snapshot struct {
 	ch *channel
-	// taken yields the answer to each part, and is closed when the stream breaks.
+	// taken yields the acknowledgement of each chunk, and is closed when the stream breaks.
 	taken   chan bool
 	reading sync.WaitGroup
 }
 
-// ConnectSnapshot opens a stream of one snapshot's parts to a node, which lasts as long
-// as ctx at the most.
+// ConnectSnapshot opens a stream for one snapshot to a node. The stream ends with ctx at the
+// latest.
 func (w *Wire) ConnectSnapshot(ctx context.Context, node uint64) (*Snapshot, error) {
 	ch, err := w.m.open(ctx, greeting{To: node, Purpose: carriesSnapshot, Host: w.host})
 	if err != nil {
@@ -174,8 +175,8 @@ func (w *Wire) ConnectSnapshot(ctx context.Context, node uint64) (*Snapshot, err
 	return s, nil
 }
 
-// Send hands over one part and returns when the other node has taken it, so that a
-// snapshot whose last part was sent is whole over there.
+// Send sends one chunk and returns when the other node has accepted it. So once the last chunk has
+// been sent, that node has the whole snapshot.
 func (s *Snapshot) Send(frame []byte) error {
 	t := time.AfterFunc(snapshotTimeout, func() { s.ch.life.Cancel(errSilent) })
 	defer t.Stop()
@@ -198,7 +199,7 @@ func (s *Snapshot) Close() {
 	s.reading.Wait()
 }
 
-// acknowledgement answers one part of a snapshot.
+// acknowledgement encodes the response to one chunk of a snapshot.
 func acknowledgement(taken bool) []byte {
 	if taken {
 		return binary.AppendUvarint(nil, 1)
