@@ -11,21 +11,22 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // scopeRecorder keeps the scopes of the latest reads.
 type scopeRecorder struct {
 	keyspace.Store
-	queue, entry atomic.Pointer[contract.Scope]
+	queue, entry atomic.Pointer[shard.Scope]
 }
 
-func (s *scopeRecorder) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Consistency == contract.InShard && q.Filter == contract.Queue {
+func (s *scopeRecorder) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Consistency == router.InShard && q.Filter == router.Queue {
 		s.queue.Store(q.Scope)
-	} else if q.Consistency == contract.InShard {
+	} else if q.Consistency == router.InShard {
 		s.entry.Store(q.Scope)
 	}
 	return s.Store.Read(ctx, q)
@@ -76,8 +77,8 @@ func TestHoldersWriteBeyondTheQuota(t *testing.T) {
 // withoutShardQuorum serves ordinary reads, as a quiet shard can without its quorum.
 type withoutShardQuorum struct{ keyspace.Store }
 
-func (s withoutShardQuorum) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Consistency != contract.InShard {
+func (s withoutShardQuorum) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Consistency != router.InShard {
 		return s.Store.Read(ctx, q)
 	}
 	return nil, context.DeadlineExceeded

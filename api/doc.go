@@ -1,5 +1,5 @@
 // Package api serves etcd's v3 gRPC services, the lock API, their JSON forms, and the health and metrics endpoints.
 //
-// It authenticates, validates and admits requests, and maps errors to etcd's codes and texts. It does not know how keys
-// are stored or sharded: [Config] supplies the backend. DESIGN.md describes the path of a call.
+// It admits calls, passes them to packages keyspace and lock, and maps their errors to etcd's codes and texts. DESIGN.md
+// describes the path of a call. The package is not a public API.
 package api

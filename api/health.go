@@ -15,15 +15,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // checkedNode is what the health checks examine: a running node or a starting one.
 type checkedNode interface {
-	ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error)
+	ReadAsServer(ctx context.Context, q router.Query) (*pb.RangeResponse, error)
 	ReadOwn(ctx context.Context) error
 	OwnKey() []byte
 	AwaitCaughtUp(ctx context.Context) error
@@ -200,9 +200,9 @@ func (h *healthChecks) readLocal(ctx context.Context) error {
 // readLinearizable reads one key twice: first to test the oracle, and then to test that the key's shard has a quorum.
 func (h *healthChecks) readLinearizable(ctx context.Context) error {
 	req := &pb.RangeRequest{Key: h.node.OwnKey(), KeysOnly: true, Limit: 1}
-	_, err := h.node.ReadAsServer(ctx, contract.Query{Range: req})
+	_, err := h.node.ReadAsServer(ctx, router.Query{Range: req})
 	if err == nil {
-		_, err = h.node.ReadAsServer(ctx, contract.Query{Range: req, Consistency: contract.InShard})
+		_, err = h.node.ReadAsServer(ctx, router.Query{Range: req, Consistency: router.InShard})
 	}
 	if err != nil {
 		return errors.New(apierr.Text(apierr.Status(err)))

@@ -13,7 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // clientv3 sends keepalives in bursts, half a second apart, and waits another half second before it reopens a stream. A
@@ -199,7 +199,7 @@ func (k *keepAlive) serve(ctx context.Context, r renewal) {
 
 // renew renews a lease and sends one response for each of its keepalives. An error ends the stream, even if
 // only one shard is unavailable: this node cannot know whether another one reaches that shard.
-func (k *keepAlive) renew(ctx context.Context, r renewal, admit contract.AdmitFunc) error {
+func (k *keepAlive) renew(ctx context.Context, r renewal, admit router.AdmitFunc) error {
 	// The header predates the renewal, so the lease is known to have been alive at its revision.
 	header := k.service.keyspace.Headers.Current()
 	resp, err := k.service.keyspace.LeaseRenew(ctx, r.id, admit)

@@ -18,15 +18,15 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // keysElsewhere has one shard own all leases. Their keys are on the shards of twoShards.
 type keysElsewhere struct{ keyspace.Leases }
 
-func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (s keysElsewhere) LeaseRenew(ctx context.Context, id int64, admit router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if err := admit([]uint64{0, shardBySign(id)}); err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ type shortLeases struct {
 	longest time.Duration
 }
 
-func (s *shortLeases) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (s *shortLeases) LeaseRenew(ctx context.Context, id int64, _ router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if id < 0 {
 		select {
 		case <-time.After(s.timeout):

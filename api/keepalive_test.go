@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // twoShards puts positive lease IDs on a healthy shard, and negative ones on a shard that the test controls.
@@ -30,7 +30,7 @@ func shardBySign(id int64) uint64 {
 	return 1
 }
 
-func (s *twoShards) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (s *twoShards) LeaseRenew(ctx context.Context, id int64, _ router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	s.renewals.Add(1)
 	if id < 0 {
 		select {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // kvService is etcd's KV service.
@@ -45,17 +45,17 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServ
 
 // Put writes one key.
 func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	return contract.WriteOne[*pb.PutResponse](ctx, s.keyspace, r, contract.WithinQuota)
+	return router.WriteOne[*pb.PutResponse](ctx, s.keyspace, r, router.WithinQuota)
 }
 
 // DeleteRange deletes the keys of a range at one revision.
 func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	return contract.WriteOne[*pb.DeleteRangeResponse](ctx, s.keyspace, r, contract.WithinQuota)
+	return router.WriteOne[*pb.DeleteRangeResponse](ctx, s.keyspace, r, router.WithinQuota)
 }
 
 // Txn runs a transaction.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return contract.WriteOne[*pb.TxnResponse](ctx, s.keyspace, r, contract.WithinQuota)
+	return router.WriteOne[*pb.TxnResponse](ctx, s.keyspace, r, router.WithinQuota)
 }
 
 // Compact discards the history before a revision.

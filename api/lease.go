@@ -8,8 +8,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // leaseService is etcd's Lease service.
@@ -30,7 +30,7 @@ var _ pb.LeaseServer = (*leaseService)(nil)
 
 // LeaseGrant grants a lease. It raises a TTL that is below the minimum.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return s.keyspace.LeaseGrant(ctx, r, contract.WithinQuota)
+	return s.keyspace.LeaseGrant(ctx, r, router.WithinQuota)
 }
 
 // LeaseRevoke ends a lease and deletes its keys.

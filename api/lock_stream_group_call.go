@@ -10,11 +10,11 @@ import (
 	"github.com/latchkey-db/latchkey/api/callmux"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // groupStart is the state shared by a group's calls. They keep it after they detach from the group.
@@ -31,7 +31,7 @@ type groupedCall struct {
 	call *callmux.Call
 	// request is the request of the equivalent unary method.
 	request proto.Message
-	write   contract.Write
+	write   router.Write
 	// acquire is nil unless the call is a prepared acquire. The holds field is the reentrancy count after a prepared release.
 	acquire *lock.Prepared
 	holds   int
@@ -70,7 +70,7 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 	if command != nil {
 		c.write.Request = command
 	} else if c.write.Request == nil {
-		return contract.ForRead
+		return router.ForRead
 	}
 	if c.write.Payload, err = raft.EncodeRequest(c.write.Request); err != nil || len(c.write.Payload) > budget.FreeBytes {
 		return unsuitable
@@ -84,7 +84,7 @@ func (c *groupedCall) declined() bool { return keyspace.Declined(c.write.Err) !=
 func (c *groupedCall) recordOutcome() bool {
 	result, _ := c.write.Result.(*lockcmd.Result)
 	if c.acquire == nil && result != nil && result.Status != lockcmd.Applied {
-		c.write.Result, c.write.Err = nil, contract.ForRead // the release used a stale entry: decline it, so that it is retried
+		c.write.Result, c.write.Err = nil, router.ForRead // the release used a stale entry: decline it, so that it is retried
 	}
 	c.peer.paths.count(keyspace.Declined(c.write.Err), 1)
 	return !c.declined() && (c.acquire == nil || c.acquire.Settle(result, c.write.Err))

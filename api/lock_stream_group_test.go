@@ -18,7 +18,6 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
@@ -39,16 +38,16 @@ type batchingStore struct {
 
 func (*batchingStore) BatchShard(key []byte) (uint64, bool) { return uint64(key[0]), true }
 
-func (s *batchingStore) Write(ctx context.Context, b contract.Batch) {
-	if b.Mode == contract.Single {
+func (s *batchingStore) Write(ctx context.Context, b router.Batch) {
+	if b.Mode == router.Single {
 		s.Store.Write(ctx, b)
 		return
 	}
 	shard := keyOf(b.Writes[0].Request)[0]
-	writes := slices.DeleteFunc(slices.Clone(b.Writes), func(w *contract.Write) bool {
+	writes := slices.DeleteFunc(slices.Clone(b.Writes), func(w *router.Write) bool {
 		w.Err = map[string]error{"s denied": auth.ErrPermissionDenied, "s outdated": router.ErrOutdated}[path.Dir(keyOf(w.Request))]
 		if c, ok := w.Request.(*lockcmd.Command); ok && (len(c.GetGrants()) > 0 || c.GetCheck().GetRequired()) {
-			w.Err = contract.ForRetry
+			w.Err = router.ForRetry
 		}
 		return w.Err != nil
 	})
@@ -68,19 +67,19 @@ func (s *batchingStore) Write(ctx context.Context, b contract.Batch) {
 			w.Result = results[i]
 		}
 	}
-	b.Fail(contract.ForRetry)
+	b.Fail(router.ForRetry)
 }
 
 // apply returns nil for a rejected write.
 func (s *batchingStore) apply(ctx context.Context, request proto.Message) any {
 	switch r := request.(type) {
 	case *pb.TxnRequest:
-		if resp, err := contract.WriteOne[*pb.TxnResponse](ctx, s.Store, r, contract.WithinQuota); err == nil {
+		if resp, err := router.WriteOne[*pb.TxnResponse](ctx, s.Store, r, router.WithinQuota); err == nil {
 			return resp
 		}
 	case *lockcmd.Command:
-		ahead, _ := s.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: r.Queue().Start, RangeEnd: r.Queue().End}})
-		if resp, err := contract.WriteOne[*pb.TxnResponse](ctx, s.Store, r.Txn(), contract.WithinQuota); resp.GetSucceeded() {
+		ahead, _ := s.Read(ctx, router.Query{Range: &pb.RangeRequest{Key: r.Queue().Start, RangeEnd: r.Queue().End}})
+		if resp, err := router.WriteOne[*pb.TxnResponse](ctx, s.Store, r.Txn(), router.WithinQuota); resp.GetSucceeded() {
 			return &lockcmd.Result{Header: resp.Header, Status: lockcmd.Applied, Clear: ahead.GetCount() == 0}
 		} else if err == nil {
 			return &lockcmd.Result{Status: lockcmd.Stale}
@@ -239,11 +238,11 @@ func TestGroupCountsAgainstTheQuotaAsAWhole(t *testing.T) {
 	k := newNode(t).config(t, func(c *setup) {
 		store.Store, c.Store, c.QuotaBytes = c.Store, store, c.Storage.DBSize()+3*keyOverhead
 	}).Keyspace
-	b := contract.Batch{Mode: contract.Grouped, Waiting: func() {}}
+	b := router.Batch{Mode: router.Grouped, Waiting: func() {}}
 	for _, key := range [][]byte{[]byte("a/1"), []byte("b/1"), []byte("c/1")} {
-		b.Writes = append(b.Writes, &contract.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}})
+		b.Writes = append(b.Writes, &router.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}})
 	}
 	k.Write(t.Context(), b)
 	diff(t, []int{2}, store.sizes)
-	diff(t, contract.ForQuota, keyspace.Declined(b.Writes[2].Err))
+	diff(t, router.ForQuota, keyspace.Declined(b.Writes[2].Err))
 }

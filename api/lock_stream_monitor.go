@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/api/callmux"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // monitorKeyBytes is added to a monitor's key length in the watcher budget, to account for its goroutine's stack.
@@ -56,7 +56,7 @@ func (p *streamPeer) monitorOnce(c *callmux.Call, e *latchkeyv1.QueueEntry) (gon
 
 // awaitDeletion returns when a watcher has a deletion, or may have missed one to a compaction. It reports whether that
 // deletion followed the revision created.
-func awaitDeletion(ctx context.Context, watchers contract.WatchGroup, created int64) (bool, error) {
+func awaitDeletion(ctx context.Context, watchers router.Watchers, created int64) (bool, error) {
 	for {
 		batch, ok, err := watchers.Poll()
 		if n := len(batch.Events); err != nil || n > 0 || batch.CompactRev != 0 {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -30,5 +30,5 @@ func (g *callGroup) renew(ctx context.Context) {
 			g.calls[i].write.Result, _ = sessionMessage(renewed(ids[i], ttl), nil)
 		}
 	}
-	g.batch().Fail(contract.DeclinedError("renewal"))
+	g.batch().Fail(router.DeclinedError("renewal"))
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/latchkey-db/latchkey/api/callmux"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -84,7 +84,7 @@ func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest
 func (s *locksService) AcquireStream(
 	r *latchkeyv1.AcquireRequest, stream grpc.ServerStreamingServer[latchkeyv1.AcquireProgress],
 ) error {
-	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, contract.Single, 1); err != nil {
+	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, router.Single, 1); err != nil {
 		return apierr.Status(err)
 	}
 	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {

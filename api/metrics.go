@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // options returns the name and help of a metric under etcd's names.
@@ -178,7 +178,7 @@ func newCallPaths() callPaths {
 }
 
 // count records n calls: as grouped if why is empty, and otherwise as declined for that reason.
-func (p callPaths) count(why contract.DeclinedError, n int) {
+func (p callPaths) count(why router.DeclinedError, n int) {
 	if why == "" {
 		p.grouped.Add(float64(n))
 	} else {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"math"
 	"net"
 	"slices"
@@ -26,10 +27,11 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -164,8 +166,8 @@ func (n *node) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	return v.Range(ctx, r)
 }
 
-func (n *node) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Consistency != contract.Peek {
+func (n *node) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Consistency != router.Peek {
 		return n.Range(ctx, q.Range)
 	}
 	v := n.store.View()
@@ -174,7 +176,7 @@ func (n *node) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, e
 }
 
 // Write has no lock commands, so they run in steps.
-func (n *node) Write(ctx context.Context, b contract.Batch) {
+func (n *node) Write(ctx context.Context, b router.Batch) {
 	for _, w := range b.Writes {
 		switch r := w.Request.(type) {
 		case *pb.PutRequest:
@@ -277,7 +279,7 @@ func (*node) LeaseRenewAhead(context.Context, int64, []byte) (
 	return 0, nil, nil
 }
 
-func (n *node) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (n *node) LeaseRenew(ctx context.Context, id int64, _ router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	if err := n.enter(ctx); err != nil {
 		return nil, err
 	}
@@ -396,7 +398,7 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 	return token, err
 }
 
-func (n *node) NewWatchGroup() contract.WatchGroup { return storeGroup{n.store.NewGroup(), n} }
+func (n *node) NewWatchGroup() router.Watchers { return storeGroup{n.store.NewGroup(), n} }
 
 // storeGroup is a watch group of one store, whose progress is never pending.
 type storeGroup struct {
@@ -439,19 +441,22 @@ func (g storeGroup) ProgressOf(id int64) (rev int64, ok, later bool) {
 
 func (storeGroup) Pace(context.Context) {}
 
-func (storeGroup) Delivered(_, _ int64) (ok, later bool) { return false, false }
+func (g storeGroup) Delivered(id, rev int64) bool {
+	at, ok := g.Group.ProgressOf(id)
+	return ok && at >= rev
+}
 
 func (n *node) State() *system.State { return cmp.Or(n.restored.Load(), new(system.State)) }
 
 // The node does not lag, trusts its data, and never compacts by itself.
-func (*node) ConfirmAlarms(context.Context) error                       { return nil }
-func (*node) ConfirmSize(context.Context) error                         { return nil }
-func (*node) AwaitCaughtUp(context.Context) error                       { return nil }
-func (*node) Suspect() bool                                             { return false }
-func (*node) Admit(context.Context, contract.Mode, proto.Message) error { return nil }
-func (*node) NoteWrite()                                                {}
-func (*node) AwaitRoom(context.Context, int64) (bool, error)            { return false, nil }
-func (*node) OwnKey() []byte                                            { return []byte{0} }
+func (*node) ConfirmAlarms(context.Context) error                     { return nil }
+func (*node) ConfirmSize(context.Context) error                       { return nil }
+func (*node) AwaitCaughtUp(context.Context) error                     { return nil }
+func (*node) Suspect() bool                                           { return false }
+func (*node) Admit(context.Context, router.Mode, proto.Message) error { return nil }
+func (*node) NoteWrite()                                              {}
+func (*node) AwaitRoom(context.Context, int64) (bool, error)          { return false, nil }
+func (*node) OwnKey() []byte                                          { return []byte{0} }
 
 // The node never learns the cluster's revision, so lock events have no age.
 func (*node) PeekRevision() int64 { return 0 }
@@ -538,7 +543,7 @@ func (n *node) MoveLeader(ctx context.Context, member uint64) error {
 	return nil
 }
 
-func (n *node) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
+func (n *node) WriteSnapshot(ctx context.Context, w io.Writer, _ backup.Sizer) error {
 	if err := n.enter(ctx); err != nil {
 		return err
 	}

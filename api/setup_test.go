@@ -12,7 +12,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -27,7 +26,7 @@ type setup struct {
 	Leases  keyspace.Leases
 	Auth    keyspace.Auth
 	Storage keyspace.Storage
-	Watches contract.Watches
+	Watches keyspace.Watches
 	Alarms  keyspace.Cluster
 	Routes  routes
 
@@ -112,7 +111,7 @@ func (n *node) config(tb testing.TB, changes ...func(*setup)) Config {
 			keyspace.Leases
 			keyspace.Auth
 			keyspace.Storage
-			contract.Watches
+			keyspace.Watches
 		}{s.Store, s.Leases, s.Auth, s.Storage, s.Watches},
 		Cluster: s.Alarms, Compactor: n, RollbackChecked: checked, Migrated: s.Migrated,
 		Tokens: s.Tokens, StoredTokens: n, CertificateUsers: s.CertificateUsers,

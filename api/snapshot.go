@@ -39,7 +39,7 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenan
 		return err
 	}
 	defer since(s.metrics.snapshot, time.Now())
-	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.keyspace.WriteSnapshot(ctx, w) })
+	err = sendSnapshot(stream.Send, recheck, func(w *snapshotWriter) error { return s.keyspace.WriteSnapshot(ctx, w, w) })
 	if err != nil && ctx.Err() != nil {
 		return apierr.EndOf(ctx)
 	}

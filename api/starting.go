@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Starting returns the MetricsTraffic handler for a node that has no Server yet. It reports alive but not ready.
@@ -42,7 +42,7 @@ type startingNode struct{}
 func (startingNode) AwaitCaughtUp(context.Context) error { return apierr.ErrNoLeader }
 
 // ReadAsServer fails with "no leader".
-func (startingNode) ReadAsServer(context.Context, contract.Query) (*pb.RangeResponse, error) {
+func (startingNode) ReadAsServer(context.Context, router.Query) (*pb.RangeResponse, error) {
 	return nil, apierr.ErrNoLeader
 }
 

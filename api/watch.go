@@ -16,10 +16,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/valuelimit"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -101,7 +101,7 @@ type watch struct {
 type watchStream struct {
 	service *watchService
 	stream  pb.Watch_WatchServer
-	group   contract.WatchGroup
+	group   router.Watchers
 	in      *inbox[pb.WatchRequest]
 
 	// authorized delivers the result of a create request's permission check, and is nil if no check is running. During a

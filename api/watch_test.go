@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // watcher is the client's end of a watch stream.
@@ -346,11 +347,11 @@ func TestWatchCanceled(t *testing.T) {
 }
 
 // stuckWatches never has progress for a whole stream, as if one of its watchers were on a dead shard.
-type stuckWatches struct{ contract.Watches }
+type stuckWatches struct{ keyspace.Watches }
 
-type stuckGroup struct{ contract.WatchGroup }
+type stuckGroup struct{ router.Watchers }
 
-func (s stuckWatches) NewWatchGroup() contract.WatchGroup {
+func (s stuckWatches) NewWatchGroup() router.Watchers {
 	return stuckGroup{s.Watches.NewWatchGroup()}
 }
 

@@ -2,12 +2,14 @@ package keyspace
 
 import (
 	"context"
+	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -18,13 +20,21 @@ type Router interface {
 	Leases
 	Auth
 	Storage
-	contract.Watches
+	Watches
 }
 
 // Store is the router's keys.
 type Store interface {
-	contract.Reader
-	contract.Writer
+	Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error)
+	// LeaseRenewAhead renews a lease, without a read barrier of the shard of key. proved returns nil until that
+	// shard has applied a later proposal, and then reads InShard. A ttl of 0 means that the caller must renew as usual.
+	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved router.RangeFunc, err error)
+	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
+	// keys.DelayLease.
+	LeaseNear(key []byte) int64
+	// Divided reports whether the keys of a range lie on several shards.
+	Divided(key, end []byte) bool
+	router.Writer
 	// BatchShard returns the shard of a key, or false if Write would decline all grouped writes to it. It never waits.
 	BatchShard(key []byte) (shard uint64, ok bool)
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.
@@ -37,7 +47,7 @@ type Leases interface {
 	LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
 	// LeaseRenew renews a lease at the moment of the call. A TTL of 0 means that there is no such lease.
-	LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error)
+	LeaseRenew(ctx context.Context, id int64, admit router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error)
 	// LeaseRenewBatch makes one attempt to renew leases of one shard. It returns a TTL for each, or nil. Without a
 	// positive TTL, the caller must call LeaseRenew.
 	LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int64)
@@ -46,6 +56,11 @@ type Leases interface {
 	// LeaseOutOfSpace reports whether the shard of a lease, or for 0 every shard, lacks the disk space to grow.
 	// LeaseGrant does not check that, so its caller must.
 	LeaseOutOfSpace(id int64) bool
+}
+
+// Watches opens groups of watchers.
+type Watches interface {
+	NewWatchGroup() router.Watchers
 }
 
 // Auth is the users and roles, as a gateway checks requests against them.
@@ -78,7 +93,7 @@ type Storage interface {
 	// ReadOwn checks that this node's replicas can be read. It waits for no other node.
 	ReadOwn(ctx context.Context) error
 	// WriteSnapshot writes a backup at one revision, without padding and checksum.
-	WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error
+	WriteSnapshot(ctx context.Context, w io.Writer, sizer backup.Sizer) error
 }
 
 // Cluster is the system shard as this node knows it.
@@ -103,7 +118,7 @@ type Cluster interface {
 // Compactor frees space when the store nears its quota.
 type Compactor interface {
 	// Admit delays an acquire while writers outrun the compaction.
-	Admit(ctx context.Context, mode contract.Mode, request proto.Message) error
+	Admit(ctx context.Context, mode router.Mode, request proto.Message) error
 	// NoteWrite starts a compaction if a write has made one due.
 	NoteWrite()
 	// AwaitRoom waits while compaction frees space, and reports whether bytes more then fit into the quota.

@@ -10,10 +10,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/node/compactor"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // acceptingRouter applies nothing and reports success.
@@ -26,7 +26,7 @@ type acceptingRouter struct {
 func (r acceptingRouter) DBSize() int64                   { return r.size }
 func (acceptingRouter) ConfirmSize(context.Context) error { return nil }
 
-func (acceptingRouter) Write(_ context.Context, b contract.Batch) {
+func (acceptingRouter) Write(_ context.Context, b router.Batch) {
 	for _, w := range b.Writes {
 		w.Result = new(pb.TxnResponse)
 	}
@@ -81,18 +81,18 @@ func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 		single, grouped error
 	}{
 		"open":     {func(*Config) {}, nil, nil},
-		"throttle": {func(*Config) {}, context.Canceled, contract.ForThrottle},
-		"rollback": {func(c *Config) { c.RollbackChecked = make(chan struct{}) }, context.Canceled, contract.ForAlarm},
-		"corrupt":  {func(c *Config) { c.Cluster = &alarmCluster{suspect: true} }, mvcc.ErrCorrupt, contract.ForAlarm},
+		"throttle": {func(*Config) {}, context.Canceled, router.ForThrottle},
+		"rollback": {func(c *Config) { c.RollbackChecked = make(chan struct{}) }, context.Canceled, router.ForAlarm},
+		"corrupt":  {func(c *Config) { c.Cluster = &alarmCluster{suspect: true} }, mvcc.ErrCorrupt, router.ForAlarm},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, key := testConfig(t, name == "throttle"), []byte("l/1")
 			tc.change(&c)
 			impatient, cancel := context.WithCancel(t.Context())
 			cancel()
-			for mode, want := range map[contract.Mode]error{contract.Single: tc.single, contract.Grouped: tc.grouped} {
-				w := &contract.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}}
-				New(c).guardedWrite(impatient, contract.Batch{Writes: []*contract.Write{w}, Mode: mode})
+			for mode, want := range map[router.Mode]error{router.Single: tc.single, router.Grouped: tc.grouped} {
+				w := &router.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}}
+				New(c).guardedWrite(impatient, router.Batch{Writes: []*router.Write{w}, Mode: mode})
 				if !errors.Is(w.Err, want) || (w.Result == nil) == (want == nil) {
 					t.Errorf("%s, grouped %t: got %v, %v; want %v", name, mode, w.Result, w.Err, want)
 				}
@@ -107,23 +107,23 @@ func TestReserveBoundary(t *testing.T) {
 		c := testConfig(t, false)
 		c.Router, c.Limits.QuotaBytes = acceptingRouter{size: 700}, 1000
 		a := New(c).admit
-		if err := a.reserve(t.Context(), contract.Single, 299); err != nil {
+		if err := a.reserve(t.Context(), router.Single, 299); err != nil {
 			t.Errorf("below the quota: %v", err)
 		}
 		if len(c.Cluster.Alarms()) != 0 {
 			t.Error("an alarm was raised below the quota")
 		}
-		if err := a.reserve(t.Context(), contract.Single, 300); !errors.Is(err, ErrNoSpace) {
+		if err := a.reserve(t.Context(), router.Single, 300); !errors.Is(err, ErrNoSpace) {
 			t.Errorf("at the quota: %v", err)
 		}
 		if got := c.Cluster.Alarms(); len(got) != 1 || got[0].MemberID != 7 || got[0].Alarm != pb.AlarmType_NOSPACE {
 			t.Errorf("the alarms are %v", got)
 		}
-		if err := a.reserve(t.Context(), contract.Single, 0); err != nil {
+		if err := a.reserve(t.Context(), router.Single, 0); err != nil {
 			t.Errorf("without cost: %v", err)
 		}
 		a.quota = -1
-		if err := a.reserve(t.Context(), contract.Single, 1<<40); err != nil {
+		if err := a.reserve(t.Context(), router.Single, 1<<40); err != nil {
 			t.Errorf("without a quota: %v", err)
 		}
 	})

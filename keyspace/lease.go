@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router"
@@ -17,13 +16,13 @@ import (
 func (k *Keyspace) MinTTL() int64 { return k.rules.MinLeaseTTL }
 
 // LeaseGrant grants a lease. It raises a TTL that is below the minimum.
-func (k *Keyspace) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
+func (k *Keyspace) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota router.Quota) (*pb.LeaseGrantResponse, error) {
 	cost := charged(leaseOverhead, quota)
-	if err := k.admit.reserve(ctx, contract.Single, cost); err != nil {
+	if err := k.admit.reserve(ctx, router.Single, cost); err != nil {
 		return nil, err
 	}
 	resp, err := checked(ctx, k.Gate, NeedUser, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
-		if err := k.admit.write(ctx, contract.Single, proto.Size(r), cost > 0); err != nil {
+		if err := k.admit.write(ctx, router.Single, proto.Size(r), cost > 0); err != nil {
 			return nil, err
 		}
 		if cost > 0 && k.router.LeaseOutOfSpace(r.GetID()) {
@@ -44,7 +43,7 @@ func (k *Keyspace) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quot
 // LeaseRevoke ends a lease and deletes its keys.
 func (k *Keyspace) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	resp, err := checked(ctx, k.Gate, NeedUser, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
-		if err := k.admit.write(ctx, contract.Single, proto.Size(r), false); err != nil {
+		if err := k.admit.write(ctx, router.Single, proto.Size(r), false); err != nil {
 			return nil, err
 		}
 		return timed(ctx, k.times, "LeaseRevoke", r, k.router.LeaseRevoke)
@@ -89,7 +88,7 @@ func (k *Keyspace) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest) (*
 }
 
 // LeaseRenew renews a lease at the moment of the call. The TTL is 0 if the lease does not exist. The response has no header.
-func (k *Keyspace) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (k *Keyspace) LeaseRenew(ctx context.Context, id int64, admit router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return checked(ctx, k.Gate, NeedUser, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) {
 		resp, err := k.router.LeaseRenew(ctx, id, admit)
 		if errors.Is(err, lease.ErrNotFound) {
@@ -110,13 +109,13 @@ func (k *Keyspace) LeaseRenewBatch(ctx context.Context, ids []int64) (ttls []int
 
 // LeaseRenewAhead renews a lease, without a read barrier of the shard of key. proved returns nil until that shard has applied
 // a later proposal, and then reads InShard with the checks of Read. A ttl of 0 means that the caller must renew as usual.
-func (k *Keyspace) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
-	read, err := checked(ctx, k.Gate, NeedUser, func(ctx context.Context) (read contract.RangeFunc, err error) {
+func (k *Keyspace) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved router.RangeFunc, err error) {
+	read, err := checked(ctx, k.Gate, NeedUser, func(ctx context.Context) (read router.RangeFunc, err error) {
 		ttl, read, err = k.router.LeaseRenewAhead(ctx, id, key)
 		return read, err
 	})
 	guarded := func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-		if err := k.trusted(ctx, contract.Single, false); err != nil {
+		if err := k.trusted(ctx, router.Single, false); err != nil {
 			return nil, err
 		}
 		return read(ctx, r)

@@ -16,11 +16,11 @@ type keptLoginKey struct{}
 
 // KeepLogin returns the context for a call whose token needs to be valid only at its first step.
 func KeepLogin(ctx context.Context) context.Context {
-	return new(KeptLogin).In(ctx)
+	return new(KeptLogin).Attach(ctx)
 }
 
-// In returns a context that carries l, so that later authentications of the same call can reuse its user.
-func (l *KeptLogin) In(ctx context.Context) context.Context {
+// Attach returns a context that carries l, so that later authentications of the same call can reuse its user.
+func (l *KeptLogin) Attach(ctx context.Context) context.Context {
 	return context.WithValue(ctx, keptLoginKey{}, l)
 }
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // requestTimes is the latency histogram of requests.
@@ -46,7 +46,7 @@ func timed[Request, Response any](
 }
 
 // timedWrite records the latency of each write that is not declined. All writes of a batch have the same type.
-func (k *Keyspace) timedWrite(ctx context.Context, b contract.Batch) {
+func (k *Keyspace) timedWrite(ctx context.Context, b router.Batch) {
 	began := time.Now()
 	k.guardedWrite(ctx, b)
 	took, kind := time.Since(began).Seconds(), typeOfWrite(b.Writes[0])
@@ -61,7 +61,7 @@ func (k *Keyspace) timedWrite(ctx context.Context, b contract.Batch) {
 }
 
 // typeOfWrite returns etcd's label for a write. A lock command counts as a transaction.
-func typeOfWrite(w *contract.Write) string {
+func typeOfWrite(w *router.Write) string {
 	switch r := w.Request.(type) {
 	case *pb.PutRequest:
 		return "Put"
@@ -76,8 +76,8 @@ func typeOfWrite(w *contract.Write) string {
 }
 
 // timedRead records the latency of range requests and reads of queues, but not of the lock service's peeks and checks of single entries.
-func (k *Keyspace) timedRead(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Consistency.Internal() || q.Consistency == contract.InShard && q.Filter == contract.AllKeys {
+func (k *Keyspace) timedRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Consistency.Internal() || q.Consistency == router.InShard && q.Filter == router.AllKeys {
 		return k.guardedRead(ctx, q)
 	}
 	return timed(ctx, k.times, "Range", q, k.guardedRead)

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // ResponseMeterKey is the context key of a *budget.Meter. A call whose response has the keys that it reads must provide
@@ -38,12 +38,12 @@ func metered[Request, Response any](
 	return resp, err
 }
 
-// meteredRead charges a read to a memory budget. If a page of lock entries (contract.Entries) is too large for the budget,
+// meteredRead charges a read to a memory budget. If a page of lock entries (router.Entries) is too large for the budget,
 // it retries with a lower limit.
-func (k *Keyspace) meteredRead(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (k *Keyspace) meteredRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	for {
 		resp, err := metered(ctx, k.budgets, k.timedRead, q)
-		if q.Filter != contract.Entries || !errors.Is(err, budget.ErrTooLarge) || q.Range.GetLimit() <= 1 {
+		if q.Filter != router.Entries || !errors.Is(err, budget.ErrTooLarge) || q.Range.GetLimit() <= 1 {
 			return resp, err
 		}
 		q.Range = proto.CloneOf(q.Range)
@@ -52,19 +52,19 @@ func (k *Keyspace) meteredRead(ctx context.Context, q contract.Query) (*pb.Range
 }
 
 // meteredWrite charges a batch to a memory budget if a response can contain keys.
-func (k *Keyspace) meteredWrite(ctx context.Context, b contract.Batch) {
+func (k *Keyspace) meteredWrite(ctx context.Context, b router.Batch) {
 	if !slices.ContainsFunc(b.Writes, mayReturnKeys) {
 		k.timedWrite(ctx, b)
 		return
 	}
-	_, err := metered(ctx, k.budgets, func(ctx context.Context, b contract.Batch) (*struct{}, error) {
+	_, err := metered(ctx, k.budgets, func(ctx context.Context, b router.Batch) (*struct{}, error) {
 		k.timedWrite(ctx, b)
 		return nil, b.TakeErr()
 	}, b)
 	b.Fail(err)
 }
 
-func mayReturnKeys(w *contract.Write) bool {
+func mayReturnKeys(w *router.Write) bool {
 	switch r := w.Request.(type) {
 	case interface{ GetPrevKv() bool }:
 		return r.GetPrevKv()

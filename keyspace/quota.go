@@ -10,11 +10,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // The fixed overhead in bytes that etcd's quota charges for a key and for a lease.
@@ -49,11 +49,11 @@ func (a *admission) fits(cost int) bool {
 
 // reserve raises NOSPACE and rejects a request if cost more bytes would exceed the quota, and automatic compaction
 // cannot make room for them. A cost of 0 always passes.
-func (a *admission) reserve(ctx context.Context, mode contract.Mode, cost int) error {
+func (a *admission) reserve(ctx context.Context, mode router.Mode, cost int) error {
 	if cost == 0 || a.fits(cost) {
 		return nil
 	}
-	if err := mode.MayWait(contract.ForQuota); err != nil {
+	if err := mode.MayWait(router.ForQuota); err != nil {
 		return err
 	}
 	// Reject at once if NOSPACE is raised or there is no quorum. Without one, the node cannot raise it or learn of freed space.
@@ -88,7 +88,7 @@ func (a *admission) awaitCompaction(ctx context.Context, cost int) (bool, error)
 
 // write rejects a write if it is too large, its context has ended, or an alarm forbids it. It confirms an alarm with a read
 // barrier, because another node may have disarmed it. If the barrier fails, its error tells the client to try elsewhere.
-func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, grows bool) error {
+func (a *admission) write(ctx context.Context, mode router.Mode, bytes int, grows bool) error {
 	if err := a.rules.Size(auth.From(ctx), bytes); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (a *admission) write(ctx context.Context, mode contract.Mode, bytes int, gr
 	if a.forbidden(grows) == nil {
 		return nil
 	}
-	if err := mode.MayWait(contract.ForAlarm); err != nil {
+	if err := mode.MayWait(router.ForAlarm); err != nil {
 		return err
 	}
 	if err := a.cluster.ConfirmAlarms(ctx); err != nil {
@@ -135,8 +135,8 @@ func HasAlarm(alarms []*pb.AlarmMember, kind pb.AlarmType) bool {
 }
 
 // charged returns the part of a write's cost that counts against the quota.
-func charged(cost int, quota contract.Quota) int {
-	if quota == contract.BeyondQuota {
+func charged(cost int, quota router.Quota) int {
+	if quota == router.BeyondQuota {
 		return 0
 	}
 	return cost

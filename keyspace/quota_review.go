@@ -7,10 +7,10 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Once the store is crowdedPercent full, which is above the default compaction threshold, each tenant's history
@@ -32,7 +32,7 @@ type reservation struct {
 
 // review checks a validated, authenticated write against the tenant quotas and then the store's quota. cost is the write's
 // bytes without the values that ignore_value copies. The caller must call the reservation's done method, even after an error.
-func (k *Keyspace) review(ctx context.Context, mode contract.Mode, txn *pb.TxnRequest, cost int) (p reservation, err error) {
+func (k *Keyspace) review(ctx context.Context, mode router.Mode, txn *pb.TxnRequest, cost int) (p reservation, err error) {
 	// The router checks again. This check keeps a caller from using up or probing the quota of another tenant.
 	users, err := k.Gate.users.Users(ctx)
 	if err == nil {
@@ -69,7 +69,7 @@ func (k *Keyspace) review(ctx context.Context, mode contract.Mode, txn *pb.TxnRe
 
 // done releases a write's quota reservations. If the write will be retried (repeated), its tenant is not charged for this
 // attempt. The zero value does nothing.
-func (p *reservation) done(w *contract.Write, repeated bool) {
+func (p *reservation) done(w *router.Write, repeated bool) {
 	if p.copied > 0 {
 		p.admit.copying.Add(-p.copied)
 	}
@@ -84,7 +84,7 @@ func (p *reservation) done(w *contract.Write, repeated bool) {
 var thenPath, elsePath = &pb.TxnResponse{Succeeded: true}, &pb.TxnResponse{}
 
 // pathOf returns a TxnResponse that shows which branches of the reviewed transaction ran, or nil if the write failed.
-func pathOf(w *contract.Write) *pb.TxnResponse {
+func pathOf(w *router.Write) *pb.TxnResponse {
 	switch r := w.Result.(type) {
 	case nil:
 		return nil
@@ -105,7 +105,7 @@ func (k *Keyspace) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept map
 	mvcc.EachPut(txn, func(put *pb.PutRequest) {
 		if err == nil && put.GetIgnoreValue() {
 			err = k.admit.withMemory(ctx, func(ctx context.Context) error {
-				resp, err := k.meteredRead(ctx, contract.Query{Range: &pb.RangeRequest{Key: put.GetKey()}, Consistency: contract.Peek})
+				resp, err := k.meteredRead(ctx, router.Query{Range: &pb.RangeRequest{Key: put.GetKey()}, Consistency: router.Peek})
 				for _, kv := range resp.GetKvs() {
 					kept[put] = len(kv.GetValue())
 				}
@@ -118,8 +118,8 @@ func (k *Keyspace) keptValues(ctx context.Context, txn *pb.TxnRequest) (kept map
 
 func (k *Keyspace) readAsServer(ctx context.Context, txn *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
 	err = k.admit.withMemory(ctx, func(ctx context.Context) error {
-		w := &contract.Write{Request: txn}
-		k.meteredWrite(auth.With(ctx, auth.Server), contract.Batch{Writes: []*contract.Write{w}, Quota: contract.BeyondQuota})
+		w := &router.Write{Request: txn}
+		k.meteredWrite(auth.With(ctx, auth.Server), router.Batch{Writes: []*router.Write{w}, Quota: router.BeyondQuota})
 		resp, _ = w.Result.(*pb.TxnResponse)
 		return w.Err
 	})

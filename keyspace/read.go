@@ -2,12 +2,14 @@ package keyspace
 
 import (
 	"context"
+	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Range is etcd's Range.
@@ -15,11 +17,11 @@ func (k *Keyspace) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err := validate.Range(r); err != nil {
 		return nil, err
 	}
-	return k.Read(ctx, contract.Query{Range: r})
+	return k.Read(ctx, router.Query{Range: r})
 }
 
 // Read serves a query that the server has built. It authenticates the caller, unless the result is only for the server's own use.
-func (k *Keyspace) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (k *Keyspace) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	if q.Consistency.Internal() {
 		return k.meteredRead(ctx, q)
 	}
@@ -27,7 +29,7 @@ func (k *Keyspace) Read(ctx context.Context, q contract.Query) (*pb.RangeRespons
 }
 
 // ReadAsServer serves a query with the server's permissions. The response header has only the revision.
-func (k *Keyspace) ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (k *Keyspace) ReadAsServer(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	return k.meteredRead(auth.With(ctx, auth.Server), q)
 }
 
@@ -52,7 +54,7 @@ func (k *Keyspace) RangeStream(ctx context.Context, r *pb.RangeRequest, emit fun
 		return err
 	}
 	_, err := checked(ctx, k.Gate, needNothing, func(ctx context.Context) (none struct{}, _ error) {
-		if err := k.trusted(ctx, contract.Single, r.GetSerializable()); err != nil {
+		if err := k.trusted(ctx, router.Single, r.GetSerializable()); err != nil {
 			return none, err
 		}
 		return none, k.router.RangeStream(ctx, r, k.Limits.MaxRequestBytes, func(chunk *pb.RangeResponse) error {
@@ -66,23 +68,23 @@ func (k *Keyspace) RangeStream(ctx context.Context, r *pb.RangeRequest, emit fun
 }
 
 // WriteSnapshot writes a backup, unless this node's data may be corrupt. The caller must have required the root role.
-func (k *Keyspace) WriteSnapshot(ctx context.Context, w contract.SnapshotWriter) error {
-	if err := k.trusted(ctx, contract.Single, false); err != nil {
+func (k *Keyspace) WriteSnapshot(ctx context.Context, w io.Writer, sizer backup.Sizer) error {
+	if err := k.trusted(ctx, router.Single, false); err != nil {
 		return err
 	}
-	return k.router.WriteSnapshot(ctx, w)
+	return k.router.WriteSnapshot(ctx, w, sizer)
 }
 
 // ReadOwn checks that this node's replicas can be read and trusted. It waits for no other node, and needs no caller.
 func (k *Keyspace) ReadOwn(ctx context.Context) error {
-	if err := k.trusted(ctx, contract.Single, true); err != nil {
+	if err := k.trusted(ctx, router.Single, true); err != nil {
 		return err
 	}
 	return k.router.ReadOwn(ctx)
 }
 
 // NewWatchGroup returns watchers that check no permissions. The caller needs an AccessCheck to send their events.
-func (k *Keyspace) NewWatchGroup() contract.WatchGroup { return k.router.NewWatchGroup() }
+func (k *Keyspace) NewWatchGroup() router.Watchers { return k.router.NewWatchGroup() }
 
 // Divided reports whether the keys of a range lie on several shards.
 func (k *Keyspace) Divided(key, end []byte) bool { return k.router.Divided(key, end) }

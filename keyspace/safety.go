@@ -7,21 +7,21 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // guardedRead serves a query, unless this node's data may be corrupt.
-func (k *Keyspace) guardedRead(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if err := k.trusted(ctx, contract.Single, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
+func (k *Keyspace) guardedRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if err := k.trusted(ctx, router.Single, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
 		return nil, err
 	}
 	return k.router.Read(ctx, q)
 }
 
 // guardedWrite passes the writes that this node may make to the router.
-func (k *Keyspace) guardedWrite(ctx context.Context, b contract.Batch) {
+func (k *Keyspace) guardedWrite(ctx context.Context, b router.Batch) {
 	for _, w := range b.Writes {
 		w.Err = k.mayWrite(ctx, b.Mode, w.Request)
 	}
@@ -33,7 +33,7 @@ func (k *Keyspace) guardedWrite(ctx context.Context, b contract.Batch) {
 }
 
 // mayWrite rejects a write if this node's data may be corrupt. It delays puts until the rollback check, and throttles acquires.
-func (k *Keyspace) mayWrite(ctx context.Context, mode contract.Mode, request proto.Message) error {
+func (k *Keyspace) mayWrite(ctx context.Context, mode router.Mode, request proto.Message) error {
 	if err := k.trusted(ctx, mode, false); err != nil {
 		return err
 	}
@@ -45,12 +45,12 @@ func (k *Keyspace) mayWrite(ctx context.Context, mode contract.Mode, request pro
 
 // trusted returns an error if a CORRUPT alarm says that this node's data may be wrong. The alarm may have been
 // disarmed at another node, so a refusal needs a read barrier, except for a serializable request.
-func (k *Keyspace) trusted(ctx context.Context, mode contract.Mode, serializable bool) error {
+func (k *Keyspace) trusted(ctx context.Context, mode router.Mode, serializable bool) error {
 	if !k.cluster.Suspect() {
 		return nil
 	}
 	if !serializable {
-		if err := mode.MayWait(contract.ForAlarm); err != nil {
+		if err := mode.MayWait(router.ForAlarm); err != nil {
 			return err
 		}
 		if err := k.cluster.ConfirmAlarms(ctx); err != nil || !k.cluster.Suspect() {
@@ -61,7 +61,7 @@ func (k *Keyspace) trusted(ctx context.Context, mode contract.Mode, serializable
 }
 
 // awaitRollbackCheck delays a request that may put a key until the node has checked for a rollback.
-func (k *Keyspace) awaitRollbackCheck(ctx context.Context, mode contract.Mode, request proto.Message) error {
+func (k *Keyspace) awaitRollbackCheck(ctx context.Context, mode router.Mode, request proto.Message) error {
 	if k.mayPut.Load() {
 		return nil
 	}
@@ -71,10 +71,10 @@ func (k *Keyspace) awaitRollbackCheck(ctx context.Context, mode contract.Mode, r
 		return nil
 	default:
 	}
-	if !anyPut(contract.AsTxn(request), func(*pb.PutRequest) bool { return true }) {
+	if !anyPut(router.AsTxn(request), func(*pb.PutRequest) bool { return true }) {
 		return nil
 	}
-	if err := mode.MayWait(contract.ForAlarm); err != nil {
+	if err := mode.MayWait(router.ForAlarm); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, k.timeout, raft.ErrTimeout)

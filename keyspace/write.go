@@ -10,14 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // clientWrite is a write, plus the quota data that Keyspace.Write computes for it.
 type clientWrite struct {
-	*contract.Write
+	*router.Write
 
 	// cost is the bytes that this write and the batch's earlier writes add to the store's quota usage, or 0 if this one adds none.
 	cost int
@@ -28,7 +28,7 @@ type clientWrite struct {
 
 // Write is the path of every put, delete, transaction and lock command. It checks in etcd's order: the store's quota, the
 // request, the caller, the size and the alarms. Tenant quotas come last.
-func (k *Keyspace) Write(ctx context.Context, b contract.Batch) {
+func (k *Keyspace) Write(ctx context.Context, b router.Batch) {
 	needs, total, valid := needNothing, 0, make([]clientWrite, 0, len(b.Writes))
 	for _, w := range b.Writes {
 		if _, ok := w.Request.(*lockcmd.Command); ok {
@@ -51,12 +51,12 @@ func (k *Keyspace) Write(ctx context.Context, b contract.Batch) {
 }
 
 // validate makes the checks that precede authentication, and sets the cost of a write.
-func (k *Keyspace) validate(ctx context.Context, b contract.Batch, w *clientWrite, earlier int) (invalid error) {
-	switch tenants := b.Quota == contract.WithinQuota; r := w.Request.(type) {
+func (k *Keyspace) validate(ctx context.Context, b router.Batch, w *clientWrite, earlier int) (invalid error) {
+	switch tenants := b.Quota == router.WithinQuota; r := w.Request.(type) {
 	case *pb.PutRequest:
 		w.cost, invalid = costPut(r), validate.Put(r)
 		if tenants && k.admit.needsReview(r) {
-			w.reviewed = contract.AsTxn(r)
+			w.reviewed = router.AsTxn(r)
 		}
 	case *pb.DeleteRangeRequest:
 		invalid = validate.DeleteRange(r)
@@ -83,7 +83,7 @@ func (k *Keyspace) validate(ctx context.Context, b contract.Batch, w *clientWrit
 }
 
 // writeAsCaller makes one attempt at the writes of an identified caller.
-func (k *Keyspace) writeAsCaller(ctx context.Context, b contract.Batch, writes []clientWrite) {
+func (k *Keyspace) writeAsCaller(ctx context.Context, b router.Batch, writes []clientWrite) {
 	id := auth.From(ctx)
 	defer func() {
 		for i := range writes {
@@ -110,7 +110,7 @@ func (k *Keyspace) writeAsCaller(ctx context.Context, b contract.Batch, writes [
 }
 
 // admitWrite makes the checks that follow authentication. A read-only transaction may have any size, and passes every alarm.
-func (k *Keyspace) admitWrite(ctx context.Context, mode contract.Mode, w *clientWrite) error {
+func (k *Keyspace) admitWrite(ctx context.Context, mode router.Mode, w *clientWrite) error {
 	if r, ok := w.Request.(*pb.TxnRequest); ok && validate.IsReadOnly(r) {
 		return nil
 	}
@@ -122,10 +122,10 @@ func (k *Keyspace) admitWrite(ctx context.Context, mode contract.Mode, w *client
 }
 
 // complete ends an attempt at a write: it releases the quota reservations, records the usage and fills in the response header.
-func (k *Keyspace) complete(id auth.Identity, mode contract.Mode, w *clientWrite) {
+func (k *Keyspace) complete(id auth.Identity, mode router.Mode, w *clientWrite) {
 	if outdated(id, w.Err) {
 		// The auth state has changed. Decline a grouped write; a single one keeps its error and is authorized again.
-		w.Err = cmp.Or(mode.MayWait(contract.ForRetry), w.Err)
+		w.Err = cmp.Or(mode.MayWait(router.ForRetry), w.Err)
 	}
 	w.held.done(w.Write, outdated(id, w.Err) || Declined(w.Err) != "")
 	attribution{k.usage, id.User}.write(w.Write)
@@ -142,7 +142,7 @@ func (k *Keyspace) complete(id auth.Identity, mode contract.Mode, w *clientWrite
 // Compact discards the history before a revision.
 func (k *Keyspace) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := checked(ctx, k.Gate, NeedRootToChange, func(ctx context.Context) (*pb.CompactionResponse, error) {
-		if err := k.admit.write(ctx, contract.Single, proto.Size(r), false); err != nil {
+		if err := k.admit.write(ctx, router.Single, proto.Size(r), false); err != nil {
 			return nil, err
 		}
 		return timed(ctx, k.times, "Compaction", r, k.router.Compact)
@@ -155,7 +155,7 @@ func (k *Keyspace) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Co
 }
 
 // Declined returns the reason if err says that a call group declined a write or a call, and otherwise "".
-func Declined(err error) contract.DeclinedError {
-	why, _ := errors.AsType[contract.DeclinedError](err)
+func Declined(err error) router.DeclinedError {
+	why, _ := errors.AsType[router.DeclinedError](err)
 	return why
 }

@@ -3,10 +3,10 @@ package keyspace
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace/usage"
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // attribution records the writes of one user. A write that changes nothing is still load, so it counts once, without bytes.
@@ -16,7 +16,7 @@ type attribution struct {
 }
 
 // write records a write unless it has failed.
-func (a attribution) write(w *contract.Write) {
+func (a attribution) write(w *router.Write) {
 	if a.to == nil || w.Err != nil || w.Result == nil {
 		return
 	}

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // failingCommands times out all commands until it is repaired. The first one applies anyway.
@@ -19,7 +19,7 @@ type failingCommands struct {
 	used, repaired atomic.Bool
 }
 
-func (s *failingCommands) Write(ctx context.Context, b contract.Batch) {
+func (s *failingCommands) Write(ctx context.Context, b router.Batch) {
 	w := b.Writes[0]
 	if _, command := w.Request.(*lockcmd.Command); !command || s.repaired.Load() {
 		s.Keyspace.Write(ctx, b)

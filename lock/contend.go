@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // etcdRequest is the request ID of the hold that Lock adds to an entry of the lock API.
@@ -164,7 +164,7 @@ func (c *contender) write(ctx context.Context, value []byte, lease int64) (wrote
 		Compare: compare,
 		Success: append([]*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})}, head...),
 		Failure: append([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})}, head...),
-	}, contract.WithinQuota)
+	}, router.WithinQuota)
 	if err != nil {
 		return false, err
 	}
@@ -196,7 +196,7 @@ func (c *contender) checkWaiting(ctx context.Context) error {
 	}
 	ctx, done := timing.Outlast(auth.With(ctx, auth.Server), MaxDeparture)
 	defer done()
-	resp, err := c.s.store.Read(ctx, contract.Query{Range: c.head()})
+	resp, err := c.s.store.Read(ctx, router.Query{Range: c.head()})
 	if err != nil {
 		return err
 	}

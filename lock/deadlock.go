@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // DeadlockError says that a call was ended because clients waited for each other: no lock of
@@ -62,6 +62,6 @@ func (s *Service) toCaller(ctx context.Context, err error) error {
 // mayRead reports whether the caller is known to have the right to read a lock.
 func (s *Service) mayRead(ctx context.Context, name string) bool {
 	prefix := []byte(prefixOf([]byte(name)))
-	_, err := s.store.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: prefix, RangeEnd: keys.PrefixEnd(prefix), Limit: 1, KeysOnly: true}})
+	_, err := s.store.Read(ctx, router.Query{Range: &pb.RangeRequest{Key: prefix, RangeEnd: keys.PrefixEnd(prefix), Limit: 1, KeysOnly: true}})
 	return err == nil
 }

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -127,7 +127,7 @@ func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*
 			g.SetLimit(confirmConcurrency)
 			for _, p := range entries {
 				g.Go(func() error {
-					resp, err := s.store.ReadAsServer(ctx, contract.Query{Range: &pb.RangeRequest{Key: []byte(p.Key)}, Consistency: contract.InShard})
+					resp, err := s.store.ReadAsServer(ctx, router.Query{Range: &pb.RangeRequest{Key: []byte(p.Key)}, Consistency: router.InShard})
 					if err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Created {
 						mu.Lock()
 						defer mu.Unlock()

@@ -13,9 +13,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // within is how soon a deadlock must be over.
@@ -78,12 +78,12 @@ type lateNode struct {
 	late *atomic.Bool
 }
 
-func (l lateNode) NewWatchGroup() contract.WatchGroup {
+func (l lateNode) NewWatchGroup() router.Watchers {
 	return lateWatchers{l.Keyspace.NewWatchGroup(), l.late}
 }
 
 type lateWatchers struct {
-	contract.WatchGroup
+	router.Watchers
 
 	late *atomic.Bool
 }
@@ -92,14 +92,11 @@ func (w lateWatchers) Poll() (mvcc.WatchBatch, bool, error) {
 	if w.late.Load() {
 		return mvcc.WatchBatch{}, false, nil
 	}
-	return w.WatchGroup.Poll()
+	return w.Watchers.Poll()
 }
 
-func (w lateWatchers) Delivered(id, rev int64) (ok, later bool) {
-	if w.late.Load() {
-		return false, false
-	}
-	return w.WatchGroup.Delivered(id, rev)
+func (w lateWatchers) Delivered(id, rev int64) bool {
+	return !w.late.Load() && w.Watchers.Delivered(id, rev)
 }
 
 // runNodes runs a test of three nodes on one shard and on several.

@@ -4,5 +4,5 @@
 // etcd's recipes, so all these APIs exclude each other. Unlike in the recipes, the server waits: each node
 // watches a queue once for all its local waiters and wakes only the next holder.
 //
-// docs/design/locks.md describes the protocol and its invariants.
+// docs/design/locks.md describes the protocol and its invariants. The package is not a public API.
 package lock

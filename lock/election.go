@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Candidate is who campaigned for an election and leads.
@@ -45,7 +45,7 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 			resp, err := s.txn(ctx, &pb.TxnRequest{
 				Compare: unchanged(key, kv),
 				Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: key, Value: value, Lease: lease})},
-			}, contract.WithinQuota)
+			}, router.WithinQuota)
 			if err != nil || resp.Succeeded {
 				return resp.GetHeader(), err
 			}
@@ -64,7 +64,7 @@ func (s *Service) Resign(ctx context.Context, p Place) (*pb.ResponseHeader, erro
 
 // Leader returns the leader's key, and the header of the read.
 func (s *Service) Leader(ctx context.Context, name []byte) (*mvccpb.KeyValue, *pb.ResponseHeader, error) {
-	resp, err := s.store.Read(ctx, contract.Query{Range: oldest(prefixOf(name))})
+	resp, err := s.store.Read(ctx, router.Query{Range: oldest(prefixOf(name))})
 	switch {
 	case err != nil:
 		return nil, nil, err

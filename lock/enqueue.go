@@ -9,9 +9,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // ticket is an attempt's state for one lock.
@@ -209,11 +209,11 @@ func (t *ticket) write(ctx context.Context) (lockcmd.Status, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	prepare, quota := t.create, contract.WithinQuota
+	prepare, quota := t.create, router.WithinQuota
 	if t.found != nil {
 		prepare = t.join
 		if callIndex(t.found.Calls, t.request) >= 0 {
-			quota = contract.BeyondQuota
+			quota = router.BeyondQuota
 		}
 	}
 	e, c, err := prepare()

@@ -18,7 +18,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -90,7 +89,7 @@ func run(t *testing.T, m shardmap.Map, test func(*env)) {
 		r, shards, end := startRouter(t, m, applied)
 		defer end()
 		e := &env{router: r, shards: shards, t: t, applied: applied}
-		e.keyspace = newKeyspace(r.Backend(), &e.floor)
+		e.keyspace = newKeyspace(r, &e.floor)
 		e.Service = New(e.config())
 		defer pause() // who still waited leaves
 		defer e.Close()
@@ -144,8 +143,8 @@ func (c quietCluster) State() *system.State {
 
 type idleCompactor struct{ keyspace.Compactor }
 
-func (idleCompactor) Admit(context.Context, contract.Mode, proto.Message) error { return nil }
-func (idleCompactor) NoteWrite()                                                {}
+func (idleCompactor) Admit(context.Context, router.Mode, proto.Message) error { return nil }
+func (idleCompactor) NoteWrite()                                              {}
 
 // runBoth runs a test on one shard and on several.
 func runBoth(t *testing.T, test func(*env)) {
@@ -154,7 +153,7 @@ func runBoth(t *testing.T, test func(*env)) {
 	t.Run("a divided queue", func(t *testing.T) { run(t, split, test) })
 }
 
-func startRouter(t *testing.T, m shardmap.Map, applied contract.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
+func startRouter(t *testing.T, m shardmap.Map, applied shard.Observer) (_ *router.Router, shards map[uint64]*shard.Data, end func()) {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), FormatMajorVersion: pebble.FormatNewest})
 	check(t, err)
@@ -233,7 +232,7 @@ type observed struct {
 	e *env
 }
 
-func (o observed) Write(ctx context.Context, b contract.Batch) {
+func (o observed) Write(ctx context.Context, b router.Batch) {
 	e, w := o.e, b.Writes[0]
 	if c, _ := w.Request.(*lockcmd.Command); e.inSteps && len(c.GetKey()) > 0 {
 		w.Result = &lockcmd.Result{Status: lockcmd.Unsupported}
@@ -250,21 +249,21 @@ func (o observed) Write(ctx context.Context, b contract.Batch) {
 	o.Keyspace.Write(ctx, b)
 }
 
-func (o observed) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (o observed) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	switch e := o.e; {
-	case q.Consistency == contract.Peek:
+	case q.Consistency == router.Peek:
 		return o.peek(ctx, q)
-	case q.Consistency == contract.Hint && e.stale != nil:
+	case q.Consistency == router.Hint && e.stale != nil:
 		return e.stale, nil
-	case q.Consistency == contract.Hint:
-	case q.Consistency == contract.InShard && q.Filter != contract.Queue:
+	case q.Consistency == router.Hint:
+	case q.Consistency == router.InShard && q.Filter != router.Queue:
 		e.proofs.Add(1)
 		if e.proving != nil {
 			e.proving()
 		}
 	default:
 		e.reads.Add(1)
-		if q.Filter == contract.AllKeys && e.hidden != nil && e.hidden(q.Range) {
+		if q.Filter == router.AllKeys && e.hidden != nil && e.hidden(q.Range) {
 			return nil, auth.ErrPermissionDenied
 		}
 		return e.counted(o.Keyspace.Read(ctx, q))
@@ -272,7 +271,7 @@ func (o observed) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse
 	return o.Keyspace.Read(ctx, q)
 }
 
-func (o observed) peek(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (o observed) peek(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	e := o.e
 	e.peeks.Add(1)
 	if e.peekRefusals.Add(-1) >= 0 {
@@ -291,12 +290,12 @@ func (o observed) peek(ctx context.Context, q contract.Query) (*pb.RangeResponse
 	return resp, err
 }
 
-func (o observed) ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (o observed) ReadAsServer(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	o.e.proofs.Add(1)
 	return o.Keyspace.ReadAsServer(ctx, q)
 }
 
-func (o observed) LeaseRenew(ctx context.Context, id int64, admit contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (o observed) LeaseRenew(ctx context.Context, id int64, admit router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	e := o.e
 	e.renewals.Add(1)
 	if e.failRenewal != nil {
@@ -307,7 +306,7 @@ func (o observed) LeaseRenew(ctx context.Context, id int64, admit contract.Admit
 	return o.Keyspace.LeaseRenew(ctx, id, admit)
 }
 
-func (o observed) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
+func (o observed) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved router.RangeFunc, err error) {
 	e := o.e
 	e.aheads.Add(1)
 	ttl, passed, err := o.Keyspace.LeaseRenewAhead(ctx, id, key)

@@ -5,14 +5,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // execute runs a command: as one Raft entry if possible, and otherwise in steps.
-func (s *Service) execute(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
-	result, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, c, quotaAt(c.GetModRevision(), quota))
+func (s *Service) execute(ctx context.Context, c *lockcmd.Command, quota router.Quota) (*lockcmd.Result, error) {
+	result, err := router.WriteOne[*lockcmd.Result](ctx, s.store, c, quotaAt(c.GetModRevision(), quota))
 	if err != nil || result.Status != lockcmd.Unsupported {
 		return result, err
 	}
@@ -20,14 +20,14 @@ func (s *Service) execute(ctx context.Context, c *lockcmd.Command, quota contrac
 }
 
 // txn runs a transaction whose first comparison is about a queue entry.
-func (s *Service) txn(ctx context.Context, r *pb.TxnRequest, quota contract.Quota) (*pb.TxnResponse, error) {
-	return contract.WriteOne[*pb.TxnResponse](ctx, s.store, r, quotaAt(r.GetCompare()[0].GetModRevision(), quota))
+func (s *Service) txn(ctx context.Context, r *pb.TxnRequest, quota router.Quota) (*pb.TxnResponse, error) {
+	return router.WriteOne[*pb.TxnResponse](ctx, s.store, r, quotaAt(r.GetCompare()[0].GetModRevision(), quota))
 }
 
 // quotaAt returns the quota of a write that expects an entry at a mod revision. Tenant quotas apply only to new entries.
-func quotaAt(modRevision int64, quota contract.Quota) contract.Quota {
-	if modRevision != 0 && quota == contract.WithinQuota {
-		return contract.BeyondTenantQuota
+func quotaAt(modRevision int64, quota router.Quota) router.Quota {
+	if modRevision != 0 && quota == router.WithinQuota {
+		return router.BeyondTenantQuota
 	}
 	return quota
 }
@@ -35,7 +35,7 @@ func quotaAt(modRevision int64, quota contract.Quota) contract.Quota {
 // executeInSteps runs a command through etcd's calls, if its keys and leases lie on several shards.
 // It never revokes a lease that a client may know, because another key can be attached at any time. Such
 // a lease expires by itself.
-func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota contract.Quota) (*lockcmd.Result, error) {
+func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota router.Quota) (*lockcmd.Result, error) {
 	if len(c.GetResizes()) > 0 {
 		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
 	}
@@ -77,9 +77,9 @@ func (s *Service) discardLease(ctx context.Context, key string, id int64) {
 
 // grantLeases grants the leases of a command in steps. A lease and its lock-delay lease are granted by one
 // command if the cluster can, because only that makes them a pair.
-func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease, quota contract.Quota) error {
+func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd.Lease, quota router.Quota) error {
 	if len(leases) > 1 {
-		result, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{Grants: leases}, quota)
+		result, err := router.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{Grants: leases}, quota)
 		if err != nil || result.Status == lockcmd.Applied {
 			return err
 		}
@@ -97,7 +97,7 @@ func (s *Service) grantLeases(ctx context.Context, key string, leases []*lockcmd
 
 // resize stores an entry whose TTL or delay has changed, and restarts its leases. They keep their IDs if
 // the shard can resize them in place. Otherwise the entry moves to new leases.
-func (s *Service) resize(ctx context.Context, e *Standing, quota contract.Quota) (*lockcmd.Result, error) {
+func (s *Service) resize(ctx context.Context, e *Standing, quota router.Quota) (*lockcmd.Result, error) {
 	c := e.resizeCommand()
 	result, err := s.execute(ctx, c, quota)
 	if err != nil || result.Status != lockcmd.NotResizable {
@@ -119,7 +119,7 @@ func (s *Service) update(
 	}
 	for {
 		if c != nil {
-			if result, err := s.execute(ctx, c, contract.BeyondQuota); err != nil || result.Status == lockcmd.Applied {
+			if result, err := s.execute(ctx, c, router.BeyondQuota); err != nil || result.Status == lockcmd.Applied {
 				return err
 			}
 		}

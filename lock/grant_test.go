@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // lateOutcomes delays the outcome of each write.
@@ -18,7 +18,7 @@ type lateOutcomes struct {
 	by time.Duration
 }
 
-func (s lateOutcomes) Write(ctx context.Context, b contract.Batch) {
+func (s lateOutcomes) Write(ctx context.Context, b router.Batch) {
 	s.Keyspace.Write(ctx, b)
 	time.Sleep(s.by)
 }
@@ -45,7 +45,7 @@ func TestGrantRenewsUnlessItsLeaseIsFresh(t *testing.T) {
 						_, err = e.Acquire(e.ctx(), &test.request)
 					} else {
 						p, c := e.Prepare(e.ctx(), &test.request)
-						if p.Settle(contract.WriteOne[*lockcmd.Result](e.ctx(), e.store, c, contract.WithinQuota)) == test.renews {
+						if p.Settle(router.WriteOne[*lockcmd.Result](e.ctx(), e.store, c, router.WithinQuota)) == test.renews {
 							e.t.Errorf("Settle returned %v", test.renews)
 						}
 						_, err = p.Finish(e.ctx())

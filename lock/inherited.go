@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // An inherited entry dates from before a restore or rollback. Other clients may have had higher tokens since, so no
@@ -39,7 +39,7 @@ func (t *ticket) passInherited(ctx context.Context) error {
 		switch {
 		case err != nil, t.found == nil, !t.s.inherited(t.found.Place):
 		case parked(t.found.Calls): // it has returned no grant
-			_, err = t.s.execute(ctx, t.found.deleteCommand(), contract.BeyondQuota)
+			_, err = t.s.execute(ctx, t.found.deleteCommand(), router.BeyondQuota)
 		case t.r.Session != 0:
 			err = ErrInherited
 		case refusal != nil:

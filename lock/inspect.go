@@ -7,7 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Queue is who has a lock and who waits for it, at one revision.
@@ -66,7 +66,7 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 		return nil, err
 	}
 	prefix := prefixOf([]byte(name))
-	resp, err := s.store.Read(ctx, contract.Query{Range: under(prefix), Filter: contract.Queue})
+	resp, err := s.store.Read(ctx, router.Query{Range: under(prefix), Filter: router.Queue})
 	if err != nil {
 		return nil, err
 	}

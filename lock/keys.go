@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // DefaultTTL is the time to live, in seconds, of the lease that a call without one gets.
@@ -40,7 +40,7 @@ func withLease[T any](ctx context.Context, s *Service, key string, lease int64, 
 	if lease != 0 {
 		return call(lease)
 	}
-	granted, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: DefaultTTL}, contract.WithinQuota)
+	granted, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: DefaultTTL}, router.WithinQuota)
 	if err != nil {
 		return result, err
 	}
@@ -60,7 +60,7 @@ func (p *Place) is(resp *pb.RangeResponse) bool {
 
 // read reads one key linearizably. It returns nil if the key does not exist.
 func (s *Service) read(ctx context.Context, key string) (*mvccpb.KeyValue, *pb.ResponseHeader, error) {
-	resp, err := s.store.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: []byte(key)}, Consistency: contract.InShard})
+	resp, err := s.store.Read(ctx, router.Query{Range: &pb.RangeRequest{Key: []byte(key)}, Consistency: router.InShard})
 	return firstKey(resp), resp.GetHeader(), err
 }
 
@@ -76,7 +76,7 @@ func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
 // cannot end a later grant if it applies after its caller's timeout. The local replica saves the first read.
 func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.ResponseHeader, error) {
 	find := &pb.RangeRequest{Key: key, KeysOnly: true}
-	seen, _ := s.store.Read(ctx, contract.Query{Range: find, Consistency: contract.Hint})
+	seen, _ := s.store.Read(ctx, router.Query{Range: find, Consistency: router.Hint})
 	for confirmed := false; ; confirmed = true {
 		kv := firstKey(seen)
 		if token != nil && kv.GetCreateRevision() != *token {
@@ -89,7 +89,7 @@ func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.Res
 		if confirmed {
 			token = &kv.CreateRevision // a key that is created from now on belongs to a later call
 		}
-		if seen, err = s.store.Read(ctx, contract.Query{Range: find, Consistency: contract.InShard}); err != nil {
+		if seen, err = s.store.Read(ctx, router.Query{Range: find, Consistency: router.InShard}); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +97,7 @@ func (s *Service) remove(ctx context.Context, key []byte, token *int64) (*pb.Res
 
 // deleteAt deletes a key if it has the given mod revision.
 func (s *Service) deleteAt(ctx context.Context, key []byte, mod int64) (*pb.TxnResponse, error) {
-	return s.txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{modified(key, mod)}, Success: []*pb.RequestOp{deleteOp(key)}}, contract.BeyondQuota)
+	return s.txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{modified(key, mod)}, Success: []*pb.RequestOp{deleteOp(key)}}, router.BeyondQuota)
 }
 
 // unchanged returns the condition that a key is still kv, or absent if that is nil. The create revision comes first,

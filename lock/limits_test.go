@@ -11,9 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // apart has the lock "l" on one shard, and "z" on another, which these tests treat as dead.
@@ -104,7 +104,7 @@ func TestTimeoutsOutlastSlowWithdrawals(t *testing.T) {
 
 type slowCommands struct{ Keyspace }
 
-func (s slowCommands) Write(ctx context.Context, b contract.Batch) {
+func (s slowCommands) Write(ctx context.Context, b router.Batch) {
 	if time.Sleep(MaxDeparture * 2 / 5); ctx.Err() == nil {
 		s.Keyspace.Write(ctx, b)
 	}
@@ -132,7 +132,7 @@ func TestSharedTryLocksInFlightAreBounded(t *testing.T) {
 // deadProofs never proves a key of the lock "z".
 type deadProofs struct{ Keyspace }
 
-func (n deadProofs) ReadAsServer(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (n deadProofs) ReadAsServer(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	if q.Range.Key[0] == 'z' || ctx.Err() != nil {
 		<-ctx.Done()
 		return nil, ctx.Err()

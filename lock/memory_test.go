@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // fillMemory gives the service a budget for queues, of which the server has used its whole share.
@@ -104,8 +104,8 @@ func TestListIsRefusedWithoutMemory(t *testing.T) {
 // oversized is a store whose queues are too large for one read.
 type oversized struct{ Keyspace }
 
-func (s oversized) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Filter == contract.Queue && !q.Consistency.Internal() {
+func (s oversized) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Filter == router.Queue && !q.Consistency.Internal() {
 		return nil, budget.ErrTooLarge
 	}
 	return s.Keyspace.Read(ctx, q)
@@ -135,7 +135,7 @@ type measuredEntries struct {
 	largest int
 }
 
-func (m *measuredEntries) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (m *measuredEntries) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	resp, err := m.Keyspace.Read(ctx, q)
 	m.largest = max(m.largest, proto.Size(resp))
 	return resp, err

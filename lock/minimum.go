@@ -10,10 +10,10 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -95,7 +95,7 @@ func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
 	millis := max(old.Millis, (t.r.Minimum + time.Millisecond - 1).Milliseconds())
 	c := &countdown{key: old.Key, lease: keys.CountdownNear(s.store.LeaseNear(hold)), minimum: time.Duration(millis) * time.Millisecond}
 	began, ttl := time.Now(), seconds(c.duration()+promptStart)
-	if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: c.lease, TTL: ttl}, contract.BeyondQuota); err != nil {
+	if _, err := s.store.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: c.lease, TTL: ttl}, router.BeyondQuota); err != nil {
 		return nil, err
 	}
 	e.Minimum = &queue.Minimum{Key: c.key, Lease: c.lease, Millis: millis}
@@ -105,7 +105,7 @@ func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
 			putOp(&pb.PutRequest{Key: key, Value: e.Value(), Lease: e.Lease}),
 			putOp(&pb.PutRequest{Key: hold, Value: e.reservation().GetValue(), Lease: c.lease}),
 		},
-	}, contract.BeyondQuota)
+	}, router.BeyondQuota)
 	switch {
 	case err != nil && !notApplied(err):
 		return nil, err
@@ -118,7 +118,7 @@ func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
 	e.mod, c.mod, t.entry = resp.Header.Revision, resp.Header.Revision, &e
 	if old.Lease != 0 {
 		// The command depends on a key that never exists, so that it survives a concurrent start. If it fails, the lease expires.
-		_, _ = s.execute(ctx, &lockcmd.Command{Key: []byte(c.key + "-"), Revokes: []int64{old.Lease}}, contract.BeyondQuota)
+		_, _ = s.execute(ctx, &lockcmd.Command{Key: []byte(c.key + "-"), Revokes: []int64{old.Lease}}, router.BeyondQuota)
 	}
 	return c, nil
 }
@@ -133,7 +133,7 @@ func (s *Service) endOnTime(ctx context.Context, c *countdown) {
 	hold := Standing{Place: Place{Key: c.key, Lease: c.lease}, Entry: Entry{Guards: true}, mod: c.mod}
 	s.background(&limit, func() {
 		s.persist(c.duration(), c.key, func(ctx context.Context) error {
-			_, err := s.execute(ctx, hold.deleteCommand(), contract.BeyondQuota)
+			_, err := s.execute(ctx, hold.deleteCommand(), router.BeyondQuota)
 			return err
 		})
 	})

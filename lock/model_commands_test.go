@@ -9,11 +9,11 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 func TestModelWithCommands(t *testing.T) {
@@ -58,7 +58,7 @@ func FuzzCommand(f *testing.F) {
 // commanded is a memory that applies lock commands, with the code that shards use.
 type commanded struct{ *memory }
 
-func (m commanded) Write(ctx context.Context, b contract.Batch) {
+func (m commanded) Write(ctx context.Context, b router.Batch) {
 	c, ok := b.Writes[0].Request.(*lockcmd.Command)
 	if !ok {
 		m.memory.Write(ctx, b)
@@ -74,9 +74,9 @@ func (m commanded) Write(ctx context.Context, b contract.Batch) {
 }
 
 // Read serves a hint without the scheduler, as from a local replica.
-func (m commanded) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	if q.Consistency == contract.Hint {
-		q.Consistency = contract.Peek
+func (m commanded) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	if q.Consistency == router.Hint {
+		q.Consistency = router.Peek
 	}
 	return m.memory.Read(ctx, q)
 }

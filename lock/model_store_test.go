@@ -12,10 +12,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // memory is a linearizable Keyspace for the model check. Every call that would cross the network
@@ -136,7 +136,7 @@ func (m *memory) revoke(id int64) error {
 }
 
 // Write has no lock commands, so they run in steps.
-func (m *memory) Write(ctx context.Context, b contract.Batch) {
+func (m *memory) Write(ctx context.Context, b router.Batch) {
 	w := b.Writes[0]
 	switch r := w.Request.(type) {
 	case *pb.TxnRequest:
@@ -167,9 +167,9 @@ func (m *memory) deleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb
 }
 
 // Read is scheduled under the lock's name, so that concurrent reads of one call have a stable order.
-func (m *memory) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
+func (m *memory) Read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	r := q.Range
-	if q.Consistency == contract.Peek {
+	if q.Consistency == router.Peek {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return m.scan(r), nil
@@ -184,7 +184,7 @@ func (m *memory) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse,
 }
 
 // LeaseGrant is not scheduled: no other call can know the lease yet.
-func (m *memory) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest, _ contract.Quota) (*pb.LeaseGrantResponse, error) {
+func (m *memory) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest, _ router.Quota) (*pb.LeaseGrantResponse, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.lastLease++
@@ -197,7 +197,7 @@ func (m *memory) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb
 	return scheduled(ctx, m, "write revoke", func() (*pb.LeaseRevokeResponse, error) { return &pb.LeaseRevokeResponse{}, m.revoke(r.ID) })
 }
 
-func (m *memory) LeaseRenew(ctx context.Context, id int64, _ contract.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
+func (m *memory) LeaseRenew(ctx context.Context, id int64, _ router.AdmitFunc) (*pb.LeaseKeepAliveResponse, error) {
 	return scheduled(ctx, m, "renew", func() (*pb.LeaseKeepAliveResponse, error) { return &pb.LeaseKeepAliveResponse{TTL: m.ttls[id]}, nil })
 }
 
@@ -229,7 +229,7 @@ func (*memory) QueueAccess(prefix, entry string) *keyspace.AccessCheck {
 	return modelAccess.QueueAccess(prefix, entry)
 }
 
-func (m *memory) NewWatchGroup() contract.WatchGroup {
+func (m *memory) NewWatchGroup() router.Watchers {
 	return &memoryWatcher{m: m, ready: make(chan struct{}, 1)}
 }
 
@@ -262,4 +262,4 @@ func (*memoryWatcher) Pace(context.Context)     {}
 
 func (*memoryWatcher) Progress() (rev int64, ok, later bool)        { return 0, false, false }
 func (*memoryWatcher) ProgressOf(int64) (rev int64, ok, later bool) { return 0, false, false }
-func (*memoryWatcher) Delivered(_, _ int64) (ok, later bool)        { return false, false }
+func (*memoryWatcher) Delivered(_, _ int64) bool                    { return false }

@@ -5,8 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
@@ -34,6 +34,6 @@ func (s *Service) Unlock(ctx context.Context, key []byte) (*pb.ResponseHeader, e
 		return header, err
 	}
 	// As in etcd, Unlock needs no permission to read the key, and fails with the errors of a deletion.
-	resp, err := contract.WriteOne[*pb.DeleteRangeResponse](ctx, s.store, &pb.DeleteRangeRequest{Key: key}, contract.BeyondQuota)
+	resp, err := router.WriteOne[*pb.DeleteRangeResponse](ctx, s.store, &pb.DeleteRangeRequest{Key: key}, router.BeyondQuota)
 	return resp.GetHeader(), err
 }

@@ -7,9 +7,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Observe calls emit for each leader of an election and each value that it proclaims, with the revision at which it was
@@ -20,7 +20,7 @@ func (s *Service) Observe(ctx context.Context, name []byte, emit func(leader *mv
 	defer o.close()
 	o.emit = emit
 	for {
-		resp, err := s.store.Read(ctx, contract.Query{Range: oldest(prefix)})
+		resp, err := s.store.Read(ctx, router.Query{Range: oldest(prefix)})
 		switch {
 		case err != nil:
 			return ctx.Err()
@@ -50,7 +50,7 @@ func (o *observer) close() {
 
 // observer is one call of Observe or Watch.
 type observer struct {
-	watchers contract.WatchGroup
+	watchers router.Watchers
 	access   *keyspace.AccessCheck
 	emit     func(leader *mvccpb.KeyValue, rev int64) error
 	// idle, unless it is nil, is called when there is nothing to see, and says when to call it

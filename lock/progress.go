@@ -3,7 +3,7 @@ package lock
 import (
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // progressInterval is the longest silence of a watch. Progress messages keep proxies from closing the
@@ -12,7 +12,7 @@ const progressInterval = 5 * time.Second
 
 // progress sends the messages of a watch.
 type progress struct {
-	watchers contract.WatchGroup
+	watchers router.Watchers
 	emit     func(rev int64, events []Event) error
 	// rev is a revision up to which all events have been sent, and sent the time of the last message.
 	rev  int64

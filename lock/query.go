@@ -13,9 +13,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 const (
@@ -33,7 +34,7 @@ type query struct {
 	// renewal makes the query independent of the system shard, and of other queries that wait for a slow tracker.
 	renewal bool
 	// scope, if set, lets a renewal's query see a state that is stale outside it.
-	scope *contract.Scope
+	scope *shard.Scope
 	// visit runs once if the query succeeds. It must not block or keep the index.
 	visit func(*index)
 }
@@ -88,9 +89,9 @@ func (s *Service) queryAtOnce(ctx context.Context, q query) error {
 
 func (s *Service) rangeFor(ctx context.Context, q query, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if q.renewal {
-		return s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue, Consistency: contract.InShard, Scope: q.scope})
+		return s.store.Read(ctx, router.Query{Range: r, Filter: router.Queue, Consistency: router.InShard, Scope: q.scope})
 	}
-	return s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue})
+	return s.store.Read(ctx, router.Query{Range: r, Filter: router.Queue})
 }
 
 // queryStore runs q without a tracker, however long the queue is.
@@ -178,7 +179,7 @@ func (tr *tracker) visitOrWait(q query, rev int64) <-chan struct{} {
 
 // passBarriers wakes the queries whose revision the tracker has reached. All polled events must have been applied.
 // The current barrier's revision is fixed, so later queries cannot starve it.
-func (tr *tracker) passBarriers(w contract.WatchGroup) {
+func (tr *tracker) passBarriers(w router.Watchers) {
 	for {
 		tr.mu.Lock()
 		if tr.current == nil {
@@ -190,12 +191,10 @@ func (tr *tracker) passBarriers(w contract.WatchGroup) {
 			return
 		}
 		if rev < b.rev {
-			switch ok, later := w.Delivered(only, b.rev); {
-			case ok:
-				rev = b.rev
-			case later:
+			if !w.Delivered(only, b.rev) {
 				return
 			}
+			rev = b.rev
 		}
 		tr.mu.Lock()
 		tr.current, tr.rev = nil, rev

@@ -15,9 +15,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const longQueue = 200
@@ -149,15 +149,15 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 // stalledNode has watchers that deliver nothing.
 type stalledNode struct{ Keyspace }
 
-type stalledWatchers struct{ contract.WatchGroup }
+type stalledWatchers struct{ router.Watchers }
 
-func (n stalledNode) NewWatchGroup() contract.WatchGroup {
+func (n stalledNode) NewWatchGroup() router.Watchers {
 	return stalledWatchers{n.Keyspace.NewWatchGroup()}
 }
 
 func (stalledWatchers) Poll() (mvcc.WatchBatch, bool, error) { return mvcc.WatchBatch{}, false, nil }
 
-func (stalledWatchers) Delivered(_, _ int64) (ok, later bool) { return false, true }
+func (stalledWatchers) Delivered(_, _ int64) bool { return false }
 
 func TestQueriesBypassAStalledTracker(t *testing.T) {
 	run(t, whole, func(e *env) {

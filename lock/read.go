@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // clientKey returns the key of a client's entry if it has a lease of its own. The key depends only on the
@@ -107,7 +107,7 @@ func (s *Service) loadLocal(ctx context.Context, key string) *Standing {
 	if !s.local(r.Key) {
 		return nil
 	}
-	if resp, _ := s.store.Read(ctx, contract.Query{Range: r, Consistency: contract.Hint}); len(resp.GetKvs()) > 0 {
+	if resp, _ := s.store.Read(ctx, router.Query{Range: r, Consistency: router.Hint}); len(resp.GetKvs()) > 0 {
 		return standingOf(resp.Kvs[0])
 	}
 	return nil
@@ -130,19 +130,19 @@ func (s *Service) find(ctx context.Context, name string, token int64) (e *Standi
 func (s *Service) hint(ctx context.Context, name, client string, token int64) *Standing {
 	prefix := prefixOf([]byte(name))
 	if client != "" {
-		resp, _ := s.store.Read(ctx, contract.Query{Range: &pb.RangeRequest{Key: []byte(clientKey(prefix, client))}, Consistency: contract.Hint})
+		resp, _ := s.store.Read(ctx, router.Query{Range: &pb.RangeRequest{Key: []byte(clientKey(prefix, client))}, Consistency: router.Hint})
 		if e := withToken(prefix, resp, token); e != nil {
 			return e
 		}
 	}
 	r := oldest(prefix)
 	r.MinCreateRevision = token
-	resp, err := s.store.Read(ctx, contract.Query{Range: r, Consistency: contract.Hint})
+	resp, err := s.store.Read(ctx, router.Query{Range: r, Consistency: router.Hint})
 	if err != nil {
 		// The queue may span shards, which would have to sort all its keys to find the oldest.
 		r = under(prefix)
 		r.Limit = shortQueue
-		resp, _ = s.store.Read(ctx, contract.Query{Range: r, Filter: contract.Queue, Consistency: contract.Peek})
+		resp, _ = s.store.Read(ctx, router.Query{Range: r, Filter: router.Queue, Consistency: router.Peek})
 	}
 	return withToken(prefix, resp, token)
 }
@@ -161,6 +161,6 @@ func withToken(prefix string, resp *pb.RangeResponse, token int64) *Standing {
 func (s *Service) mayBeBusy(ctx context.Context, prefix string) bool {
 	r := under(prefix)
 	r.Limit, r.KeysOnly = 1, true
-	resp, err := s.store.Read(ctx, contract.Query{Range: r, Consistency: contract.Hint})
+	resp, err := s.store.Read(ctx, router.Query{Range: r, Consistency: router.Hint})
 	return err != nil || len(resp.Kvs) > 0
 }

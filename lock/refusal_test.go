@@ -10,9 +10,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // refusingStore fails all transactions, and the grants of leases above DefaultTTL. The caller then hangs up.
@@ -23,7 +23,7 @@ type refusingStore struct {
 	hangUp func()
 }
 
-func (s refusingStore) Write(ctx context.Context, b contract.Batch) {
+func (s refusingStore) Write(ctx context.Context, b router.Batch) {
 	if _, command := b.Writes[0].Request.(*lockcmd.Command); command {
 		b.Writes[0].Result = &lockcmd.Result{Status: lockcmd.Unsupported} // so that a pair of leases is granted singly
 		return
@@ -36,7 +36,7 @@ func (s refusingStore) Write(ctx context.Context, b contract.Batch) {
 	b.Fail(s.err)
 }
 
-func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
+func (s refusingStore) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota router.Quota) (*pb.LeaseGrantResponse, error) {
 	if r.TTL > DefaultTTL {
 		return nil, s.err
 	}

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 var (
@@ -128,9 +128,9 @@ func (s *Service) recordReason(ctx context.Context, e *Standing, load func() (*S
 		// into a key that is put and deleted at one revision: no read ever sees it, and it blocks nobody.
 		// etcd's calls cannot express that, so the reason is lost if the command is unsupported.
 		key, value := []byte(e.Key+reasonSuffix), Entry{Reason: reason}
-		_, err := contract.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{
+		_, err := router.WriteOne[*lockcmd.Result](ctx, s.store, &lockcmd.Command{
 			Key: []byte(e.Key), ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Value: value.Value()}, {Key: key, Delete: true}},
-		}, contract.BeyondQuota)
+		}, router.BeyondQuota)
 		return err
 	}
 	return s.update(ctx, e, load, func(e *Standing) (*lockcmd.Command, error) {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // A release is one write: no proof is asked for before it.
@@ -32,7 +34,7 @@ func TestReleaseIsOneWrite(t *testing.T) {
 func TestReleaseByAStaleNode(t *testing.T) {
 	runBoth(t, func(e *env) {
 		first := e.granted(e.acquire(&Request{Name: "l", Client: "a", ID: "1", TTL: ask("a").TTL}))
-		old, err := e.router.Peek(e.ctx(), under("l/"), 0)
+		old, err := e.router.Read(e.ctx(), router.Query{Range: under("l/"), Consistency: router.Peek})
 		check(t, err)
 		again := e.granted(e.acquire(&Request{Name: "l", Client: "a", ID: "2", TTL: ask("a").TTL}))
 		if again.Holds != 2 || again.Token != first.Token {

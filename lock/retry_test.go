@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // runAll runs a test on one shard, on a divided queue and during a rolling upgrade.
@@ -288,8 +288,8 @@ func TestPreparedDuplicateKeepsItsGrant(t *testing.T) {
 		} {
 			first := e.take(r)
 			p, c := e.Prepare(e.ctx(), r)
-			w := &contract.Write{Request: c}
-			e.router.Backend().Write(e.ctx(), contract.Batch{Writes: []*contract.Write{w}})
+			w := &router.Write{Request: c}
+			e.router.Write(e.ctx(), router.Batch{Writes: []*router.Write{w}})
 			result, _ := w.Result.(*lockcmd.Result)
 			if p.Settle(result, w.Err) {
 				t.Errorf("%s: the command created a second entry", r.Name)

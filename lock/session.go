@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // Session is a lease that locks share: with its end they end.
@@ -41,7 +41,7 @@ func (s *Service) OpenSessionFor(ctx context.Context, ttl time.Duration, name st
 		if name != "" {
 			r.ID = s.store.LeaseNear([]byte(prefixOf([]byte(name))))
 		}
-		resp, err := s.store.LeaseGrant(ctx, r, contract.WithinQuota)
+		resp, err := s.store.LeaseGrant(ctx, r, router.WithinQuota)
 		if r.ID != 0 && errors.Is(err, lease.ErrExists) {
 			continue
 		}

@@ -13,11 +13,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // queueID identifies a queue.
@@ -234,17 +234,17 @@ func (tr *tracker) track(ctx context.Context) error {
 }
 
 // trackFrom reads the queue as it is and follows it from there.
-func (tr *tracker) trackFrom(ctx context.Context, w contract.WatchGroup) error {
+func (tr *tracker) trackFrom(ctx context.Context, w router.Watchers) error {
 	end := keys.PrefixEnd([]byte(tr.prefix))
 	// The watcher is there before the queue is read: whatever the read does not show comes
 	// as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
-	filter := contract.Queue
+	filter := router.Queue
 	if tr.allKeys {
-		filter = contract.AllKeys
+		filter = router.AllKeys
 	}
-	resp, err := tr.s.store.Read(ctx, contract.Query{Filter: filter, Consistency: contract.Peek, MinRevision: from, Range: &pb.RangeRequest{
+	resp, err := tr.s.store.Read(ctx, router.Query{Filter: filter, Consistency: router.Peek, MinRevision: from, Range: &pb.RangeRequest{
 		Key: []byte(tr.prefix), RangeEnd: end, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 		KeysOnly: tr.allKeys,
 	}})
@@ -259,7 +259,7 @@ func (tr *tracker) trackFrom(ctx context.Context, w contract.WatchGroup) error {
 }
 
 // follow applies the watcher's events until ctx ends or the queue must be read again.
-func (tr *tracker) follow(ctx context.Context, w contract.WatchGroup) error {
+func (tr *tracker) follow(ctx context.Context, w router.Watchers) error {
 	for ctx.Err() == nil {
 		b, ok, err := w.Poll()
 		switch {

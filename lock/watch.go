@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // EventKind says what has happened to a place.
@@ -60,7 +60,7 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, emit func(
 	if from > 0 {
 		span.Revision = max(from-1, 1)
 	}
-	resp, err := s.store.Read(ctx, contract.Query{Range: span, Filter: contract.Queue})
+	resp, err := s.store.Read(ctx, router.Query{Range: span, Filter: router.Queue})
 	if err != nil {
 		return err
 	}

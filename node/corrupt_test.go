@@ -10,8 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // servedWhileCorrupt lists the methods of the keyspace that a corrupt node does not reject by itself. Any other must be rejected.
@@ -28,12 +28,12 @@ var servedWhileCorrupt = []string{
 
 // callRead calls a function with a valid argument of each type, and then any function that it returns.
 func callRead(ctx context.Context, fn reflect.Value) error {
-	w := &contract.Write{Request: &pb.TxnRequest{}}
+	w := &router.Write{Request: &pb.TxnRequest{}}
 	samples := []any{
 		ctx, &pb.RangeRequest{Key: []byte("k")}, []byte("k"),
-		contract.Batch{Writes: []*contract.Write{w}},
-		discardedBackup{io.Discard},
-		contract.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
+		router.Batch{Writes: []*router.Write{w}},
+		io.Discard,
+		router.Query{Range: &pb.RangeRequest{Key: []byte("k")}},
 		func(*pb.RangeResponse) error { return nil },
 	}
 	var args []reflect.Value

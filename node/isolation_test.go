@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // startCopysets starts six nodes. The first three store the keys below "m", and the others the rest.
@@ -66,7 +67,7 @@ func TestReadyNodeHasCaughtUpOnEveryShard(t *testing.T) {
 	c.put("z", "last")
 	c.start(late)
 	late.awaitReady(t)
-	resp, err := late.node.router.RangeLocal(t.Context(), &pb.RangeRequest{Key: []byte("z")})
+	resp, err := late.node.router.Read(t.Context(), router.Query{Range: &pb.RangeRequest{Key: []byte("z")}, Consistency: router.Hint})
 	check(t, err)
 	if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "last" {
 		t.Error("the node is ready, but lacks a write from before its start")

@@ -20,11 +20,11 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
+	"github.com/latchkey-db/latchkey/router"
 )
 
-var writeModes = map[string]contract.Mode{"single": contract.Single, "grouped": contract.Grouped}
+var writeModes = map[string]router.Mode{"single": router.Single, "grouped": router.Grouped}
 
 // ruleTest makes acquires at one node with the shards [, m) and [m, ), as unary calls or as groups of one.
 type ruleTest struct {
@@ -32,7 +32,7 @@ type ruleTest struct {
 
 	m    *machine
 	conn *grpc.ClientConn
-	mode contract.Mode
+	mode router.Mode
 	// caller is the context of the acquires, and root that of the setup.
 	caller, root context.Context
 }
@@ -61,13 +61,13 @@ func (r *ruleTest) acquire(req *latchkeyv1.AcquireRequest, refusal, path string)
 	if resp.GetAcquired() != (refusal == "") || !strings.Contains(fmt.Sprint(err), refusal) {
 		r.Errorf("acquire of %s: %v, %v; want %q", req.LockKey, resp, err, refusal)
 	}
-	if after := callPaths(r.T, r.m); r.mode == contract.Grouped && after[path] != before[path]+1 {
+	if after := callPaths(r.T, r.m); r.mode == router.Grouped && after[path] != before[path]+1 {
 		r.Errorf("acquire of %s: the paths went from %v to %v, want one more %q", req.LockKey, before, after, path)
 	}
 }
 
 func (r *ruleTest) send(req *latchkeyv1.AcquireRequest) (*latchkeyv1.AcquireResponse, error) {
-	if r.mode == contract.Single {
+	if r.mode == router.Single {
 		return latchkeyv1.NewLocksClient(r.conn).Acquire(r.caller, req)
 	}
 	stream, err := latchkeyv1.NewLockStreamClient(r.conn).Open(r.caller)

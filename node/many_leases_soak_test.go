@@ -49,7 +49,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 	measured.done(t, u, "grants and puts")
 	renewed := time.Now()
 	abreast(t, count, func(id int64) error {
-		_, err := n.router.LeaseRenew(t.Context(), id)
+		_, err := n.router.LeaseRenew(t.Context(), id, nil)
 		return err
 	})
 	end := time.Now().Add(ttl * time.Second)
@@ -139,7 +139,7 @@ func use(t *testing.T, n *Node, id int64) *user {
 		defer pace.Stop()
 		for {
 			began := time.Now()
-			if left, err := n.router.LeaseRenew(t.Context(), id); err != nil || left.TTL == 0 {
+			if left, err := n.router.LeaseRenew(t.Context(), id, nil); err != nil || left.TTL == 0 {
 				t.Errorf("renewal: %v, %v", left, err)
 			}
 			between := time.Now()

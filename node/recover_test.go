@@ -640,7 +640,7 @@ func TestRecoverKeepsPairsOfLeases(t *testing.T) {
 	c := newCluster(t, 1)
 	c.start(c.machines...)
 	live := c.machines[0].node.router
-	_, err := live.ApplyLock(t.Context(), &lockcmd.Command{Grants: []*lockcmd.Lease{{Id: id, Ttl: 100}, {Id: delay, Ttl: 200}}})
+	_, err := router.WriteOne[*lockcmd.Result](t.Context(), live, &lockcmd.Command{Grants: []*lockcmd.Lease{{Id: id, Ttl: 100}, {Id: delay, Ttl: 200}}}, router.WithinQuota)
 	check(t, err)
 	for _, lease := range []int64{own, neighbour} {
 		_, err := live.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: lease, TTL: 100})

@@ -37,7 +37,7 @@ func parsed(t *testing.T, flags ...string) *config.Config {
 func saved(t *testing.T, n *Node) []byte {
 	t.Helper()
 	var out bytes.Buffer
-	check(t, n.router.WriteSnapshot(t.Context(), &out))
+	check(t, n.router.WriteSnapshot(t.Context(), &out, nil))
 	out.Write(make([]byte, (backup.Align-out.Len()%backup.Align)%backup.Align))
 	sum := sha256.Sum256(out.Bytes())
 	return append(out.Bytes(), sum[:]...)

@@ -132,7 +132,7 @@ func TestCorruptReplicaIsNamed(t *testing.T) {
 			if odd.node.writeBackup(t.Context(), io.Discard) == nil {
 				t.Error("the node takes a scheduled backup of corrupt data")
 			}
-			if err := odd.node.member.Keyspace.WriteSnapshot(t.Context(), discardedBackup{io.Discard}); err == nil {
+			if err := odd.node.member.Keyspace.WriteSnapshot(t.Context(), io.Discard, nil); err == nil {
 				t.Error("the node makes a backup of what is wrong")
 			}
 
@@ -213,12 +213,6 @@ func TestCorruptionCheckWithJournal(t *testing.T) {
 	falsify("right-lock", "wrong-lock")
 	compare("with a damaged journal", oddID)
 }
-
-type discardedBackup struct{ io.Writer }
-
-func (discardedBackup) Announce(int64) error { return nil }
-
-func (discardedBackup) Measuring(int64) error { return nil }
 
 func second[T any](_ T, err error) error { return err }
 

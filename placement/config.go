@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/leadership"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
+	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -31,7 +31,7 @@ type Config struct {
 	// SystemHostID and DataHostID return the NodeHostIDs of a node's Raft hosts.
 	SystemHostID, DataHostID func(node uint64) string
 	// Observer, if not nil, observes the data replicas.
-	Observer contract.Observer
+	Observer shard.Observer
 	// Vitals, unless nil, summarizes the node's metrics for a check. It must return when its context ends.
 	Vitals func(context.Context) vitals.Report
 

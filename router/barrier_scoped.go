@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.
@@ -16,11 +16,11 @@ import (
 var errUnconfirmed = errors.New("the holder did not confirm the scoped barrier")
 
 // confirmScope passes a read barrier that need only cover the commands in scope. A nil scope covers the whole shard.
-func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *contract.Scope) error {
+func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *shard.Scope) error {
 	if scope == nil {
 		return r.confirm(ctx, d)
 	}
-	return contract.Hedge(ctx,
+	return shard.Hedge(ctx,
 		func(ctx context.Context) error { return r.confirm(ctx, d) },
 		func(ctx context.Context) error { return d.scopedBarrier(ctx, scope) })
 }
@@ -34,7 +34,7 @@ func commitBound(ctx context.Context, d dataShard) (index uint64, err error) {
 	return index, err
 }
 
-func (s *localShard) scopedBarrier(ctx context.Context, scope *contract.Scope) error {
+func (s *localShard) scopedBarrier(ctx context.Context, scope *shard.Scope) error {
 	bound, err := s.shared.bound.Get(ctx, struct{}{})
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func (s *localShard) scopedBarrier(ctx context.Context, scope *contract.Scope) e
 	return s.AwaitScope(ctx, bound, scope)
 }
 
-func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) error {
+func (s *remoteShard) scopedBarrier(ctx context.Context, scope *shard.Scope) error {
 	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_ScopedBarrier{ScopedBarrier: true}})
 	if err == nil && !a.GetConfirmed() {
 		return errUnconfirmed
@@ -53,7 +53,7 @@ func (s *remoteShard) scopedBarrier(ctx context.Context, scope *contract.Scope) 
 // scopedBarrier passes a scoped read barrier for a gateway. If the lease has unapplied registrations, a follower reports
 // the barrier as unconfirmed, because the gateway's next query may go to a holder that does not know them. The leader
 // can confirm regardless: a registration that it has not applied cannot have been acknowledged.
-func (h servingReplica) scopedBarrier(ctx context.Context, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) scopedBarrier(ctx context.Context, scope *shard.Scope) (*holder.Answer, error) {
 	if scope == nil {
 		return nil, errBadQuery
 	}
@@ -68,7 +68,7 @@ func (h servingReplica) scopedBarrier(ctx context.Context, scope *contract.Scope
 func (r *Router) KeepalivePending(id int64) bool { return r.budgets.Keepalives.Pending(id) }
 
 // encodeScope returns a scope for a query, or nil.
-func encodeScope(s *contract.Scope) *holder.Scope {
+func encodeScope(s *shard.Scope) *holder.Scope {
 	if s == nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func encodeScope(s *contract.Scope) *holder.Scope {
 }
 
 // decodeScope returns a query's scope. Without a valid one, barriers cover the whole shard.
-func decodeScope(s *holder.Scope) *contract.Scope {
+func decodeScope(s *holder.Scope) *shard.Scope {
 	if s == nil {
 		return nil
 	}
@@ -84,5 +84,5 @@ func decodeScope(s *holder.Scope) *contract.Scope {
 	if err != nil {
 		return nil
 	}
-	return &contract.Scope{Lease: s.GetLease(), Key: s.GetKey(), Restricted: s.GetRestricted(), Writable: writable}
+	return &shard.Scope{Lease: s.GetLease(), Key: s.GetKey(), Restricted: s.GetRestricted(), Writable: writable}
 }

@@ -8,26 +8,26 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // leaseCheck is a check of the caller's permission to write every key of some leases.
 type leaseCheck struct {
 	access
 
-	mode contract.Mode
+	mode Mode
 	// scope, if set, narrows the read barriers. admit, if set, is called before a wait for shards other than the lease's owner.
-	scope *contract.Scope
-	admit contract.AdmitFunc
+	scope *shard.Scope
+	admit AdmitFunc
 }
 
 // mayRenew checks the caller's permission to write every key of a lease.
-func (r *routing) mayRenew(ctx context.Context, a access, id int64, admit contract.AdmitFunc) error {
+func (r *routing) mayRenew(ctx context.Context, a access, id int64, admit AdmitFunc) error {
 	if !a.users.Enabled {
 		return r.stillValidOnAll(a)
 	}
 	writable, all := a.users.Writable(a.id)
-	c := leaseCheck{access: a, admit: admit, scope: &contract.Scope{Lease: id, Restricted: !all, Writable: writable}}
+	c := leaseCheck{access: a, admit: admit, scope: &shard.Scope{Lease: id, Restricted: !all, Writable: writable}}
 	err := r.leaseErrors(ctx, c, id)[0]
 	if errors.Is(err, auth.ErrPermissionDenied) {
 		// Recheck with full read barriers: a scoped one may have missed the deletion of the forbidden key.

@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -31,13 +30,13 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	return ttl, proved, err
 }
 
-func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved contract.RangeFunc, err error) {
+func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error) {
 	d, err := r.key(key)
-	if err != nil || d.replica() == nil || id == contract.NoLease {
+	if err != nil || d.replica() == nil || id == shard.NoLease {
 		return 0, neverProved, err
 	}
 	ahead, err := r.renewAndMark(ctx, d, id)
-	passed := func(_ context.Context, at dataShard, _ *contract.Scope) error {
+	passed := func(_ context.Context, at dataShard, _ *shard.Scope) error {
 		if at != d || !d.replica().Passed(ahead.Mark) || d.replica().Frozen() {
 			return errNotPassed
 		}
@@ -77,7 +76,7 @@ func (r *routing) renewAndMark(ctx context.Context, d dataShard, id int64) (shar
 	}
 	// The mark must follow the renewal. Otherwise the lease could end and its ID be granted again in between, and the
 	// read could still find the earlier lease's key.
-	marked, err := r.renewAheadAt(ctx, a, d, contract.NoLease)
+	marked, err := r.renewAheadAt(ctx, a, d, shard.NoLease)
 	if err != nil || marked.Term == 0 {
 		return shard.Ahead{}, err
 	}

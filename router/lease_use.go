@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // To use a lease, a caller must be permitted to write all its keys. Apply checks the keys on the command's own shard, and
@@ -41,29 +39,29 @@ func (a access) needsLeaseCheck(d dataShard) bool {
 }
 
 // checkLeases returns the commands whose caller may use their leases, and fails the others.
-func (r *routing) checkLeases(ctx context.Context, b contract.Batch, commands []command) []command {
+func (r *routing) checkLeases(ctx context.Context, b Batch, commands []command) []command {
 	if len(commands) == 0 || !commands[0].access.needsLeaseCheck(commands[0].shard) {
 		return commands
 	}
 	// If all commands use the same leases, none can delay another, so the check may wait as long as for a single write.
-	mode, ids := contract.Single, []int64(nil)
+	mode, ids := Single, []int64(nil)
 	for i := range commands {
 		ids = append(ids, commands[i].leases...)
 		if !slices.Equal(commands[i].leases, commands[0].leases) {
-			mode = contract.Grouped
+			mode = Grouped
 		}
 	}
 	if len(ids) == 0 {
 		return commands
 	}
-	if b.Mode == contract.Grouped {
+	if b.Mode == Grouped {
 		b.Waiting()
 	}
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
-	errs := slices.Repeat([]error{contract.ForLease}, len(ids))
+	errs := slices.Repeat([]error{ForLease}, len(ids))
 	// Quota-exempt writes, such as lock releases, are declined instead of waiting for the check of another call's lease.
-	if mode == contract.Single || b.Quota != contract.BeyondQuota {
+	if mode == Single || b.Quota != BeyondQuota {
 		errs = r.leaseErrors(ctx, leaseCheck{access: commands[0].access, mode: mode}, ids...)
 	}
 	return slices.DeleteFunc(commands, func(c command) bool {
@@ -88,12 +86,12 @@ func (r *routing) mayUse(ctx context.Context, a access, d dataShard, leases ...i
 
 // confirmFor passes a read barrier for a lease check. For a group, it declines if the shard is slow or remote.
 func (r *routing) confirmFor(ctx context.Context, c leaseCheck, d dataShard) error {
-	if c.mode == contract.Single {
+	if c.mode == Single {
 		return r.confirmScope(ctx, d, c.scope)
 	}
 	// Without a local replica, each lease would take round trips of its own.
 	if d.replica() == nil || !d.led() || d.replica().slowBarriers.active() {
-		return contract.ForLease
+		return ForLease
 	}
 	limited, cancel := context.WithTimeout(ctx, maxSharedBarrier)
 	defer cancel()
@@ -103,5 +101,5 @@ func (r *routing) confirmFor(ctx context.Context, c leaseCheck, d dataShard) err
 	if ctx.Err() == nil {
 		d.replica().slowBarriers.startIfExpired(limited)
 	}
-	return contract.ForLease
+	return ForLease
 }

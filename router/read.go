@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/holder"
@@ -17,25 +16,25 @@ import (
 var entryMark = []byte(lockcmd.EntryMark)
 
 // Read serves a query.
-func (b backend) Read(ctx context.Context, q contract.Query) (*pb.RangeResponse, error) {
-	req := readRequest{keys: q.Range, queue: q.Filter == contract.Queue, scope: q.Scope}
-	if q.Filter != contract.AllKeys {
+func (r *Router) Read(ctx context.Context, q Query) (*pb.RangeResponse, error) {
+	req := readRequest{keys: q.Range, queue: q.Filter == Queue, scope: q.Scope}
+	if q.Filter != AllKeys {
 		req.valuePrefix = entryMark
 	}
 	switch q.Consistency {
-	case contract.InShard:
-		return routed(ctx, b.Router, req, (*routing).tryRangeInShard)
-	case contract.Peek:
-		return b.peek(ctx, req, q.MinRevision)
-	case contract.Hint:
-		d, err := b.routes().span(keys.FromRange(q.Range.Key, q.Range.RangeEnd))
+	case InShard:
+		return routed(ctx, r, req, (*routing).tryRangeInShard)
+	case Peek:
+		return r.peek(ctx, req, q.MinRevision)
+	case Hint:
+		d, err := r.routes().span(keys.FromRange(q.Range.Key, q.Range.RangeEnd))
 		if err != nil {
 			return nil, err
 		}
 		return d.rangeStale(ctx, q.Range)
-	case contract.AsRequested:
+	case AsRequested:
 	}
-	return routed(ctx, b.Router, req, (*routing).readRange)
+	return routed(ctx, r, req, (*routing).readRange)
 }
 
 // readRange authorizes and serves a range request.

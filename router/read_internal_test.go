@@ -34,7 +34,7 @@ func TestRangeInShard(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					r, err := s.RangeInShard(t.Context(), &pb.RangeRequest{Key: []byte("a")})
+					r, err := s.Read(t.Context(), Query{Range: &pb.RangeRequest{Key: []byte("a")}, Consistency: InShard})
 					if err != nil || r.Count != 1 || r.Kvs[0].ModRevision != wrote.Header.Revision || r.Header.Revision != wrote.Header.Revision {
 						t.Errorf("%v, %v, want %v", r, err, wrote.Header)
 					}
@@ -43,7 +43,7 @@ func TestRangeInShard(t *testing.T) {
 				if divided := s.Divided(wide.Key, wide.RangeEnd); divided != (len(m) > 1) {
 					t.Errorf("divided: %v", divided)
 				}
-				if _, err := s.RangeInShard(t.Context(), wide); len(m) > 1 && !errors.Is(err, ErrSeveralShards) {
+				if _, err := s.Read(t.Context(), Query{Range: wide, Consistency: InShard}); len(m) > 1 && !errors.Is(err, ErrSeveralShards) {
 					t.Errorf("over several shards: %v", err)
 				}
 			})
@@ -81,14 +81,14 @@ func TestOwnReadsAndRights(t *testing.T) {
 			{auth.Identity{}, auth.ErrUserEmpty},
 			{auth.Identity{User: auth.Root, Revision: users.Revision, Known: true}, nil},
 		} {
-			if _, err := s.RangeInShard(auth.With(t.Context(), sender.id), req); !errors.Is(err, sender.want) {
+			if _, err := s.Read(auth.With(t.Context(), sender.id), Query{Range: req, Consistency: InShard}); !errors.Is(err, sender.want) {
 				t.Errorf("%+v: %v, want %v", sender.id, err, sender.want)
 			}
 		}
-		if r, err := s.Peek(t.Context(), req, wrote.Header.Revision); err != nil || r.Count != 1 || r.Header.Revision < wrote.Header.Revision {
+		if r, err := s.Read(t.Context(), Query{Range: req, Consistency: Peek, MinRevision: wrote.Header.Revision}); err != nil || r.Count != 1 || r.Header.Revision < wrote.Header.Revision {
 			t.Errorf("peek: %v, %v", r, err)
 		}
-		if r, err := s.Peek(t.Context(), req, 1000); !errors.Is(err, raft.ErrTimeout) {
+		if r, err := s.Read(t.Context(), Query{Range: req, Consistency: Peek, MinRevision: 1000}); !errors.Is(err, raft.ErrTimeout) {
 			t.Errorf("peek at a revision that is unknown: %v, %v", r, err)
 		}
 	})

@@ -6,9 +6,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
@@ -20,7 +20,7 @@ func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 	return records, err
 }
 
-func (s *remoteShard) ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error) {
+func (s *remoteShard) ownedLease(ctx context.Context, id int64, scope *shard.Scope) (ownedLease, error) {
 	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_Lease{Lease: id}})
 	if err != nil || len(a.GetLeases()) == 0 {
 		return ownedLease{}, err
@@ -47,7 +47,7 @@ func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, 
 }
 
 // lease returns a lease's incarnation and registered shards to a gateway. The answer is empty if the lease does not exist.
-func (h servingReplica) lease(ctx context.Context, id int64, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) lease(ctx context.Context, id int64, scope *shard.Scope) (*holder.Answer, error) {
 	l, err := h.d.ownedLease(ctx, id, scope)
 	if !l.exists {
 		return &holder.Answer{}, err

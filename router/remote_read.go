@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // A read whose keys all lie on one remote shard goes to a holder as a whole, which passes the read barrier and reads in
@@ -25,8 +25,8 @@ type readRequest struct {
 	queue bool
 	// valuePrefix, if set, lets the range omit the values that do not begin with it or have no lease.
 	valuePrefix []byte
-	// scope, if set, makes the read barrier of a contract.InShard read wait only for the commands that affect one renewal.
-	scope *contract.Scope
+	// scope, if set, makes the read barrier of a InShard read wait only for the commands that affect one renewal.
+	scope *shard.Scope
 	txn   *pb.TxnRequest
 }
 
@@ -177,7 +177,7 @@ func decodeRead(read *holder.Read) (q readRequest, err error) {
 }
 
 // read serves a gateway's range or read-only transaction from the local replica, at the requested consistency.
-func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *contract.Scope) (*holder.Answer, error) {
+func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *shard.Scope) (*holder.Answer, error) {
 	q, err := decodeRead(read)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/leader"
@@ -28,7 +27,7 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 		return l.Write(ctx, c.guard, c.kind, c.request)
 	}
 	v := d.replica().View()
-	size, heavy, err := v.EstimateWrite(ctx, contract.AsTxn(c.request), m.Most())
+	size, heavy, err := v.EstimateWrite(ctx, AsTxn(c.request), m.Most())
 	v.Close()
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced):

@@ -26,7 +26,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
@@ -47,7 +46,7 @@ type fixedSystem struct{ state system.State }
 func (m fixedSystem) State() *system.State { return &m.state }
 
 // newestUsers is a user store whose read barriers always pass.
-type newestUsers struct{ contract.UserStore }
+type newestUsers struct{ UserStore }
 
 func (newestUsers) ConfirmUsers(context.Context) error { return nil }
 
@@ -233,7 +232,7 @@ func TestCallsWithoutLeaderTimeOut(t *testing.T) {
 				_, err := s.Range(ctx, &pb.RangeRequest{Key: []byte("a")})
 				return err
 			},
-			"renew": func(ctx context.Context) error { _, err := s.LeaseRenew(ctx, 1); return err },
+			"renew": func(ctx context.Context) error { _, err := s.LeaseRenew(ctx, 1, nil); return err },
 		} {
 			start := time.Now()
 			if err := call(t.Context()); !errors.Is(err, raft.ErrTimeout) {
@@ -445,7 +444,7 @@ func TestHeadersNeverFall(t *testing.T) {
 		if _, err := s.Put(ctx, put("a")); err != nil {
 			t.Fatal(err)
 		}
-		watch := func() *WatchGroup {
+		watch := func() Watchers {
 			g := s.NewWatchGroup()
 			g.Add(1, mvcc.WatchOptions{Key: []byte("z"), Start: 1})
 			return g
@@ -588,7 +587,7 @@ func TestLeases(t *testing.T) {
 		if err != nil || len(list.Leases) != 101 {
 			t.Errorf("list: %v, %v", list, err)
 		}
-		if r, err := s.LeaseRenew(ctx, 77); err != nil || r.TTL != 0 {
+		if r, err := s.LeaseRenew(ctx, 77, nil); err != nil || r.TTL != 0 {
 			t.Errorf("renew of no lease: %v, %v", r, err)
 		}
 		if _, err := s.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 77}); !errors.Is(err, lease.ErrNotFound) {
@@ -730,7 +729,7 @@ func TestBackup(t *testing.T) {
 			}
 		}
 		var out bytes.Buffer
-		if err := s.WriteSnapshot(ctx, &out); err != nil {
+		if err := s.WriteSnapshot(ctx, &out, nil); err != nil {
 			t.Fatal(err)
 		}
 		b := readBackup(t, out.Bytes())

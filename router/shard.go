@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/leader"
@@ -72,7 +71,7 @@ type shardWriter interface {
 	// frozen by then, it returns shard.ErrFrozen, because successors may already own the keys although the leader still leads.
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error
 	// scopedBarrier is a read barrier for a scope. After an error the caller needs an ordinary one.
-	scopedBarrier(ctx context.Context, scope *contract.Scope) error
+	scopedBarrier(ctx context.Context, scope *shard.Scope) error
 	// barriers returns the read barriers that concurrent requests share.
 	barriers() *barriers
 	// Resolve raises the resolved revision to one that the leader has closed for all keys.
@@ -115,7 +114,7 @@ type shardView interface {
 type shardLeases interface {
 	allLeases(ctx context.Context) ([]lease.Record, error)
 	// ownedLease looks up a lease. After a scoped read barrier, pass the same scope to include registrations not yet applied.
-	ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error)
+	ownedLease(ctx context.Context, id int64, scope *shard.Scope) (ownedLease, error)
 	// everyKey calls check for the keys of a lease, or of all leases for 0, until it fails. check must not call the shard.
 	// It may skip the keys in except.
 	everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) error

@@ -9,7 +9,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -170,7 +169,7 @@ func (s *localShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 	return s.Leases(), nil
 }
 
-func (s *localShard) ownedLease(ctx context.Context, id int64, scope *contract.Scope) (ownedLease, error) {
+func (s *localShard) ownedLease(ctx context.Context, id int64, scope *shard.Scope) (ownedLease, error) {
 	if err := s.awaitFloor(ctx); err != nil {
 		return ownedLease{}, err
 	}

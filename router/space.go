@@ -7,7 +7,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -36,12 +35,12 @@ func (r *Router) outOfSpace(d dataShard) bool {
 
 // lacksSpace reports whether a write could add a key or a lease to a shard that is out of space. As under etcd's alarm,
 // both branches of a transaction count.
-func (r *routing) lacksSpace(request proto.Message, quota contract.Quota) (lacks bool) {
-	if quota == contract.BeyondQuota || !r.reports.Shortage() {
+func (r *routing) lacksSpace(request proto.Message, quota Quota) (lacks bool) {
+	if quota == BeyondQuota || !r.reports.Shortage() {
 		return false
 	}
 	check := func(d dataShard, err error) { lacks = lacks || err == nil && r.outOfSpace(d) }
-	mvcc.EachPut(contract.AsTxn(request), func(put *pb.PutRequest) { check(r.key(put.Key)) })
+	mvcc.EachPut(AsTxn(request), func(put *pb.PutRequest) { check(r.key(put.Key)) })
 	if c, ok := request.(*lockcmd.Command); ok {
 		for _, l := range c.GetGrants() {
 			check(r.lease(l.GetId()))

@@ -156,7 +156,7 @@ func (w *twin) revoke(id int64) {
 }
 
 // sameEvents compares the batches of a watch over all shards with those of the store.
-func (w *twin) sameEvents(group *WatchGroup, one *mvcc.Group) {
+func (w *twin) sameEvents(group Watchers, one *mvcc.Group) {
 	w.Helper()
 	var want, got []*mvccpb.Event
 	for {

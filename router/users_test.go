@@ -229,7 +229,7 @@ func TestRenewalAnnouncesTheShardsOfItsKeys(t *testing.T) {
 		}
 		var announced []uint64
 		full := errors.New("no room")
-		_, err = s.Backend().LeaseRenew(ctx, l.ID, func(shards []uint64) error { announced = shards; return full })
+		_, err = s.LeaseRenew(ctx, l.ID, func(shards []uint64) error { announced = shards; return full })
 		if len(announced) != 2 || !errors.Is(err, full) {
 			t.Errorf("announced %v: %v", announced, err)
 		}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // refreshInterval is half the time by which an idle replica's resolved revision may lag.
@@ -41,12 +40,18 @@ func (r *routing) refresh(overdue, newest int64) {
 	}
 }
 
+// Idle states that a shard has no change above revision After and up to Through. That stays true forever, on every replica.
+type Idle struct {
+	After   int64 `json:"after"`
+	Through int64 `json:"through"`
+}
+
 // IdleShards returns the value for Config.IdleShards after a restart.
-func (r *Router) IdleShards() map[uint64]contract.Idle {
-	all := make(map[uint64]contract.Idle)
+func (r *Router) IdleShards() map[uint64]Idle {
+	all := make(map[uint64]Idle)
 	for _, d := range r.routes().local {
 		v := d.View()
-		idle := contract.Idle{After: v.Rev(), Through: v.ResolvedOf()}
+		idle := Idle{After: v.Rev(), Through: v.ResolvedOf()}
 		v.Close()
 		if before := r.idleBefore[d.ShardID()]; before.Through > idle.Through {
 			idle = before

@@ -149,11 +149,11 @@ func TestBackupWithoutTheOracle(t *testing.T) {
 		answering := s.order
 		s.order = mute{answering}
 		var out bytes.Buffer
-		if err := s.WriteSnapshot(t.Context(), &out); !errors.Is(err, raft.ErrTimeout) {
+		if err := s.WriteSnapshot(t.Context(), &out, nil); !errors.Is(err, raft.ErrTimeout) {
 			t.Errorf("%v, and %d bytes", err, out.Len())
 		}
 		s.order = answering
-		if err := s.WriteSnapshot(t.Context(), &out); err != nil {
+		if err := s.WriteSnapshot(t.Context(), &out, nil); err != nil {
 			t.Error(err)
 		}
 	})
@@ -198,7 +198,7 @@ func TestBackupHasTheUsersOfItsRevision(t *testing.T) {
 		}
 		backed := func() (got string) {
 			var out bytes.Buffer
-			if err := s.WriteSnapshot(t.Context(), &out); err != nil {
+			if err := s.WriteSnapshot(t.Context(), &out, nil); err != nil {
 				t.Fatal(err)
 			}
 			out.Write(make([]byte, backup.Align-out.Len()%backup.Align))

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -58,8 +59,21 @@ type feed struct {
 	listed bool
 }
 
-// NewWatchGroup returns the watchers of one client stream.
-func (r *Router) NewWatchGroup() *WatchGroup {
+// Watchers is the methods of WatchGroup. The tests of higher layers replace them.
+type Watchers interface {
+	Add(id int64, o mvcc.WatchOptions) (rev int64)
+	Remove(id int64) bool
+	Ready() <-chan struct{}
+	Poll() (mvcc.WatchBatch, bool, error)
+	Pace(ctx context.Context)
+	Progress() (rev int64, ok, later bool)
+	ProgressOf(id int64) (rev int64, ok, later bool)
+	Delivered(id, rev int64) bool
+	Close()
+}
+
+// NewWatchGroup returns the watchers of one client stream or lock queue.
+func (r *Router) NewWatchGroup() Watchers {
 	return &WatchGroup{
 		r: r, wake: make(chan struct{}, 1), unfollow: func() bool { return false },
 		shared: make(map[dataShard]*feed), watches: make(map[int64]watcher),

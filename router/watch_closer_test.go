@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/revset"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/fixedlayout"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
@@ -54,7 +53,7 @@ func TestLocalClosingIgnoresReplacedReplicas(t *testing.T) {
 		d := s.routes().local[0]
 		next := d.Resolved() + 1
 		publish := func(by *mvcc.Store) {
-			s.Published(contract.Published{ShardID: d.ShardID(), Store: by, Confined: []revset.Interval{{First: next, Last: next}}})
+			s.Published(shard.Published{ShardID: d.ShardID(), Store: by, Confined: []revset.Interval{{First: next, Last: next}}})
 		}
 		passes := func(d *localShard) bool {
 			s.revisionCloser.resolveLocally(d)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // A node that has applied every revision up to H, on whichever shard, closes H without a message. See
@@ -15,7 +15,7 @@ import (
 const gapMemory = time.Second
 
 // Published records the revisions that a local replica has applied.
-func (r *Router) Published(p contract.Published) {
+func (r *Router) Published(p shard.Published) {
 	rt := r.current.Load()
 	if rt == nil || rt.partial() {
 		return

@@ -16,7 +16,7 @@ func TestReopenedWatcherKeepsBufferedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestCluster(t, two, false)
 		defer s.close(t)
-		g := s.NewWatchGroup()
+		g, _ := s.NewWatchGroup().(*WatchGroup)
 		defer g.Close()
 		g.Add(1, mvcc.WatchOptions{Key: []byte("a"), End: []byte{0}})
 		var got []string

@@ -14,7 +14,7 @@ import (
 )
 
 // told waits for progress, of all watchers or of one, and for the events before it.
-func told(t *testing.T, g *WatchGroup, progress func() (int64, bool, bool)) (int64, error) {
+func told(t *testing.T, g Watchers, progress func() (int64, bool, bool)) (int64, error) {
 	t.Helper()
 	for deadline := time.After(time.Minute); ; {
 		for {
@@ -91,13 +91,13 @@ func TestProgressBehindEventsOfSeveralShards(t *testing.T) {
 }
 
 // first waits for the first event of a group.
-func first(t *testing.T, g *WatchGroup) int64 {
+func first(t *testing.T, g Watchers) int64 {
 	t.Helper()
 	return batch(t, g).Events[0].Kv.ModRevision
 }
 
 // batch waits for the next batch of a group.
-func batch(t *testing.T, g *WatchGroup) mvcc.WatchBatch {
+func batch(t *testing.T, g Watchers) mvcc.WatchBatch {
 	t.Helper()
 	for {
 		b, ok, err := g.Poll()

@@ -6,7 +6,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // On an ordered shard, every command consumes a revision even if it changes nothing. So if the local replicas predict that a
@@ -16,7 +15,7 @@ import (
 // unchangedTxn serves a transaction as a read if it takes a branch without writes. compares predicts the branch from
 // local state. done is false if the transaction must be proposed.
 func (r *routing) unchangedTxn(
-	ctx context.Context, mode contract.Mode, req *pb.TxnRequest, check func(access) error,
+	ctx context.Context, mode Mode, req *pb.TxnRequest, check func(access) error,
 	compares func(context.Context, *pb.TxnRequest) (succeeds, known bool),
 ) (resp *pb.TxnResponse, done bool, err error) {
 	succeeds, known := compares(ctx, req)
@@ -33,7 +32,7 @@ func (r *routing) unchangedTxn(
 	if writes(path) {
 		return nil, false, nil
 	}
-	if err := mode.MayWait(contract.ForRead); err != nil {
+	if err := mode.MayWait(ForRead); err != nil {
 		return nil, true, err
 	}
 	resp, err = r.readTxn(ctx, path, false, check)

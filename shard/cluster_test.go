@@ -16,7 +16,6 @@ import (
 	"github.com/lni/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -178,7 +177,7 @@ func (nd *testNode) stall(_ uint64, at string) {
 // observer receives the metrics of a node's host and shard.
 type observer interface {
 	raft.Observer
-	contract.Observer
+	Observer
 }
 
 // cluster is a few nodes with one data shard that owns everything.

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/revset"
-	"github.com/latchkey-db/latchkey/internal/contract"
 )
 
 // confined reports whether other shards can ignore the revisions of a command. They cannot ignore a Decide's, at which
@@ -17,7 +16,7 @@ func confined(k Kind) bool {
 func (r *dataRun) reportPublished() {
 	crossShard := len(r.prepared)+len(r.decided) > 0
 	if others := r.d.others.Load(); others != nil && (crossShard || len(r.confined) > 0) {
-		(*others).Published(contract.Published{ShardID: r.d.replica.ShardID(), Store: r.d.store, Confined: r.confined, CrossShard: crossShard})
+		(*others).Published(Published{ShardID: r.d.replica.ShardID(), Store: r.d.store, Confined: r.confined, CrossShard: crossShard})
 	}
 }
 

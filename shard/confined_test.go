@@ -13,18 +13,17 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/revset"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
 type publishHook struct {
-	contract.OtherShards
+	OtherShards
 
-	hook func(contract.Published)
+	hook func(Published)
 }
 
-func (h publishHook) Published(p contract.Published) { h.hook(p) }
+func (h publishHook) Published(p Published) { h.hook(p) }
 
 // A lagging source applies a put at revision 5 and its Freeze at 6. Its successors have published 7 to 9.
 func TestLocalClosingStopsAtAFreeze(t *testing.T) {
@@ -37,7 +36,7 @@ func TestLocalClosingStopsAtAFreeze(t *testing.T) {
 		var published revset.Set
 		published.Add(time.Now(), revset.Interval{First: 7, Last: 9})
 		var reported []revset.Interval
-		d.Connect(publishHook{deadShards{}, func(p contract.Published) {
+		d.Connect(publishHook{deadShards{}, func(p Published) {
 			reported = p.Confined
 			d.ResolveWithin(&published) // the store is at the Freeze's revision, but the stage is still idle
 		}})

@@ -11,7 +11,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -186,7 +185,7 @@ func (d *Data) Fence() Fence { return *d.fence.Load() }
 
 // checkEpoch returns ErrOutdated if the auth epoch barrier is enforced and epoch is below it. This catches a gateway
 // with stale permissions, because a serving leader has applied every acknowledged barrier.
-func (d *Data) checkEpoch(epoch contract.AuthEpoch) error {
+func (d *Data) checkEpoch(epoch AuthEpoch) error {
 	if f := d.Fence(); f.Closed && uint64(epoch) < f.Epoch {
 		return ErrOutdated
 	}

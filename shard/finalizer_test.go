@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard/commit"
@@ -57,7 +56,7 @@ func (deadShards) ReleaseLeases(context.Context, uint64, []lease.Ref) ([]lease.R
 
 func (deadShards) KeepalivePending(int64) bool { return false }
 
-func (deadShards) Published(contract.Published) {}
+func (deadShards) Published(Published) {}
 
 // A shard without a leader delays the end of only those leases that have keys there.
 func TestEndsPastADeadShard(t *testing.T) {

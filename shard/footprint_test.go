@@ -3,13 +3,12 @@ package shard
 import (
 	"testing"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
 func TestFootprintNamesTheLeaseThatEnds(t *testing.T) {
 	conflictsOnlyWith := func(f *footprint, id int64) bool {
-		return f.conflicts(&contract.Scope{Lease: id}) && !f.conflicts(&contract.Scope{Lease: id + 1})
+		return f.conflicts(&Scope{Lease: id}) && !f.conflicts(&Scope{Lease: id + 1})
 	}
 	for _, kind := range []Kind{kindLeaseExpire, kindLeaseEnd, kindLeaseDrop, kindLeaseForget} {
 		f := &footprint{leases: make(map[int64]bool)}

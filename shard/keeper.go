@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -262,7 +261,7 @@ type renewal struct {
 
 // renewClock restarts a lease's timer, or returns ErrOutdated if epoch is below the auth epoch barrier. It checks the epoch
 // only after it has found a running lease clock, which guarantees that the barriers of all earlier terms have applied.
-func (d *Data) renewClock(epoch contract.AuthEpoch, id int64) (renewal, error) {
+func (d *Data) renewClock(epoch AuthEpoch, id int64) (renewal, error) {
 	k := d.keeper
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -289,7 +288,7 @@ func (k *keeper) isCurrent(c *lease.Clock) bool {
 //
 // If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds whichever API
 // renews the lock.
-func (d *Data) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
+func (d *Data) RenewAt(ctx context.Context, epoch AuthEpoch, id int64) (int64, error) {
 	ttl, err := d.renew(ctx, epoch, id)
 	if err != nil || ttl == 0 {
 		return 0, err
@@ -310,7 +309,7 @@ func (d *Data) delayLease(id int64) (int64, bool) {
 }
 
 // renew renews one lease, without its lock-delay lease. See RenewAt.
-func (d *Data) renew(ctx context.Context, epoch contract.AuthEpoch, id int64) (int64, error) {
+func (d *Data) renew(ctx context.Context, epoch AuthEpoch, id int64) (int64, error) {
 	for {
 		n, err := d.renewClock(epoch, id)
 		if err != nil {
@@ -443,7 +442,7 @@ type LeaseLife struct {
 }
 
 // TimeToLiveAt describes a lease, or returns false if it does not exist. A follower returns ErrNotLeader.
-func (d *Data) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
+func (d *Data) TimeToLiveAt(ctx context.Context, epoch AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
 	if err := d.confirmServing(ctx); err != nil {
 		return LeaseLife{}, false, err
 	}

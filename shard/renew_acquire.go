@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
@@ -50,5 +49,5 @@ func (d *Data) mayRenew(g *Guard, id int64) bool {
 	if g == nil {
 		return !d.Fence().Closed
 	}
-	return d.checkEpoch(contract.AuthEpoch(g.Epoch)) == nil && (len(g.Leases) == 0 || d.leases.Within(id, g.Writable))
+	return d.checkEpoch(AuthEpoch(g.Epoch)) == nil && (len(g.Leases) == 0 || d.leases.Within(id, g.Writable))
 }

@@ -3,13 +3,12 @@ package shard
 import (
 	"context"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
 // RenewBatch is RenewAt for several leases, with one read barrier. It declines, with a TTL of 0, each lease that is
 // missing, is ending, needs a log entry or has a lock delay. The caller passes those to RenewAt.
-func (d *Data) RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error) {
+func (d *Data) RenewBatch(ctx context.Context, epoch AuthEpoch, ids []int64) (ttls []int64, err error) {
 	renewals := make([]renewal, len(ids))
 	for i, id := range ids {
 		if renewals[i], err = d.renewClock(epoch, id); err != nil {

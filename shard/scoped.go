@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
@@ -48,7 +47,7 @@ func (b *backlog) trimLocked(applied uint64) {
 }
 
 // lastConflict returns the last unapplied entry up to a committed index that conflicts with s, or 0.
-func (b *backlog) lastConflict(r *raft.Replica, upTo uint64, s *contract.Scope) (index uint64, err error) {
+func (b *backlog) lastConflict(r *raft.Replica, upTo uint64, s *Scope) (index uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	applied := r.Applied()
@@ -78,7 +77,7 @@ func (d *Data) CommitBound(ctx context.Context) (index uint64, err error) {
 
 // AwaitScope completes a scoped barrier: it waits until this replica has applied the entries up to a leader's
 // CommitBound that conflict with s. After an error the caller needs an ordinary barrier.
-func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *contract.Scope) error {
+func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *Scope) error {
 	if err := d.replica.AwaitCommitted(ctx, bound); err != nil {
 		return err
 	}
@@ -111,11 +110,11 @@ func (d *Data) PendingHolders(id int64) (shards []uint64) {
 
 // confirmLease is a read barrier for a caller that reads only one lease's record and the auth epoch barrier.
 func (d *Data) confirmLease(ctx context.Context, id int64) error {
-	return contract.Hedge(ctx, d.confirmServing, func(ctx context.Context) error {
+	return Hedge(ctx, d.confirmServing, func(ctx context.Context) error {
 		bound, err := d.CommitBound(ctx)
 		if err != nil {
 			return err
 		}
-		return d.AwaitScope(ctx, bound, &contract.Scope{Lease: id})
+		return d.AwaitScope(ctx, bound, &Scope{Lease: id})
 	})
 }

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // maxRefreshes bounds the measurements that a write waits for while other writes have reserved the room.
@@ -22,7 +22,7 @@ type Write struct {
 	// many bytes of history as that limit or this floor, whichever is greater.
 	HistoryFloor int64
 	// Mode says whether the write may wait for an evaluation.
-	Mode contract.Mode
+	Mode router.Mode
 	// Read runs a read-only transaction linearizably, without checking permissions.
 	Read func(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error)
 }
@@ -69,9 +69,9 @@ func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
 			return nil, v.rejected
 		case len(v.doubtful) == 0:
 			return t, nil
-		case w.Mode == contract.Grouped:
+		case w.Mode == router.Grouped:
 			t.Cancel()
-			return nil, contract.ForQuota
+			return nil, router.ForQuota
 		case t.evaluated != nil:
 			t.refreshes++
 			for _, a := range v.doubtful {

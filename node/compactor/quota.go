@@ -13,8 +13,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -109,7 +109,7 @@ func (w *Quota) Status() QuotaStatus {
 }
 
 // Admit delays an acquire while writers outrun the compaction. Other requests pass at once.
-func (w *Quota) Admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+func (w *Quota) Admit(ctx context.Context, mode router.Mode, request proto.Message) error {
 	return w.throttle.admit(ctx, mode, request)
 }
 

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // maxAcquireDelay is the delay of an acquire at the quota.
@@ -36,13 +36,13 @@ func (t *throttle) arm() {
 func (t *throttle) disarm() { t.from.Store(0) }
 
 // admit sleeps for a request's delay.
-func (t *throttle) admit(ctx context.Context, mode contract.Mode, request proto.Message) error {
+func (t *throttle) admit(ctx context.Context, mode router.Mode, request proto.Message) error {
 	c, _ := request.(*lockcmd.Command)
 	d := t.delay(c)
 	if d == 0 {
 		return nil
 	}
-	if err := mode.MayWait(contract.ForThrottle); err != nil {
+	if err := mode.MayWait(router.ForThrottle); err != nil {
 		return err
 	}
 	if !timing.Sleep(ctx, d) {

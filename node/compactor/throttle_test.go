@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 func TestThrottle(t *testing.T) {
@@ -20,10 +20,10 @@ func TestThrottle(t *testing.T) {
 			t.Helper()
 			size = at
 			began := time.Now()
-			if err := th.admit(t.Context(), contract.Single, c); err != nil || time.Since(began) != want {
+			if err := th.admit(t.Context(), router.Single, c); err != nil || time.Since(began) != want {
 				t.Errorf("%v waited %v at size %d, want %v: %v", c, time.Since(began), at, want, err)
 			}
-			if errors.Is(th.admit(t.Context(), contract.Grouped, c), contract.ForThrottle) != (want > 0) {
+			if errors.Is(th.admit(t.Context(), router.Grouped, c), router.ForThrottle) != (want > 0) {
 				t.Errorf("a batch treats %v differently at size %d", c, at)
 			}
 		}
@@ -36,7 +36,7 @@ func TestThrottle(t *testing.T) {
 		expect(&lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key, Delete: true}}}, 790, 0)
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := th.admit(canceled, contract.Single, acquire); !errors.Is(err, context.Canceled) {
+		if err := th.admit(canceled, router.Single, acquire); !errors.Is(err, context.Canceled) {
 			t.Errorf("canceled acquire: %v", err)
 		}
 		th.disarm()

@@ -9,7 +9,6 @@ import (
 	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
@@ -17,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // SilentElections is how many election timeouts a peer may be silent before its streams and their calls are
@@ -86,7 +86,7 @@ type Config struct {
 	// CertificateUsers is keyspace.Config.CertificateUsers.
 	CertificateUsers bool
 	// Observer, if not nil, observes the data replicas.
-	Observer contract.Observer
+	Observer shard.Observer
 	// Fail receives an error after which the member must stop. It must end the context of the start, and not block.
 	Fail func(error)
 	Log  *slog.Logger

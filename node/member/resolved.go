@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 const (
@@ -39,7 +39,7 @@ func resolvedSum(cluster uint64, body []byte) [sha256.Size]byte {
 }
 
 // load returns the file's contents, or nil if they are unusable.
-func (f ResolvedFile) load(cluster uint64) (shards map[uint64]contract.Idle) {
+func (f ResolvedFile) load(cluster uint64) (shards map[uint64]router.Idle) {
 	if f.FS == nil {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (f ResolvedFile) load(cluster uint64) (shards map[uint64]contract.Idle) {
 	return shards
 }
 
-func (f ResolvedFile) save(cluster uint64, shards map[uint64]contract.Idle) error {
+func (f ResolvedFile) save(cluster uint64, shards map[uint64]router.Idle) error {
 	body, err := json.Marshal(shards)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (f ResolvedFile) save(cluster uint64, shards map[uint64]contract.Idle) erro
 
 // saveResolved updates the ResolvedFile after changes, and a last time when ctx ends.
 func (m *Member) saveResolved(ctx context.Context) {
-	var saved map[uint64]contract.Idle
+	var saved map[uint64]router.Idle
 	save := func() {
 		shards := m.Router.IdleShards()
 		if m.c.Resolved.FS == nil || maps.Equal(shards, saved) {

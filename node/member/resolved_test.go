@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 func TestResolvedFileOfAnotherFormatIsIgnored(t *testing.T) {
@@ -25,7 +25,7 @@ func TestResolvedFileOfAnotherFormatIsIgnored(t *testing.T) {
 
 func TestResolvedFileIsIgnoredUnlessIntact(t *testing.T) {
 	f := ResolvedFile{vfs.Default, filepath.Join(t.TempDir(), "resolved")}
-	want := map[uint64]contract.Idle{2: {After: 3, Through: 40}}
+	want := map[uint64]router.Idle{2: {After: 3, Through: 40}}
 	if err := f.save(1, want); err != nil || !maps.Equal(f.load(1), want) {
 		t.Fatalf("loaded %v after %v", f.load(1), err)
 	}

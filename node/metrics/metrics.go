@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/config"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // The thresholds for a slow command and a slow read barrier. The first is etcd's, and after the second etcd retries its
@@ -46,8 +46,8 @@ type Metrics struct {
 }
 
 var (
-	_ raft.Observer     = (*Metrics)(nil)
-	_ contract.Observer = (*Metrics)(nil)
+	_ raft.Observer  = (*Metrics)(nil)
+	_ shard.Observer = (*Metrics)(nil)
 )
 
 // New returns a node's metrics, including those of the process and the Go runtime. It creates a registry, because

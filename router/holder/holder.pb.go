@@ -7,11 +7,12 @@
 package holder
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -322,7 +323,7 @@ func (*Query_FeedPoll) isQuery_Query() {}
 
 func (*Query_ScopedBarrier) isQuery_Query() {}
 
-// Scope is a contract.Scope.
+// Scope is a shard.Scope.
 type Scope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         int64                  `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/holder"
@@ -42,7 +41,7 @@ func (Unbatched) WriteBatch(_ context.Context, commands []shard.Sent, _ []proto.
 }
 
 // RenewBatch renews nothing.
-func (Unbatched) RenewBatch(context.Context, contract.AuthEpoch, []int64) (ttls []int64, err error) {
+func (Unbatched) RenewBatch(context.Context, shard.AuthEpoch, []int64) (ttls []int64, err error) {
 	return nil, raft.ErrWouldWait
 }
 
@@ -50,10 +49,10 @@ var _ Leader = (*shard.Data)(nil)
 
 // leases has the calls for the leases that a shard owns or has keys of.
 type leases interface {
-	RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error)
-	RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error)
-	RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (shard.Ahead, error)
-	TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
+	RenewAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error)
+	RenewBatch(ctx context.Context, epoch shard.AuthEpoch, ids []int64) (ttls []int64, err error)
+	RenewAheadAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (shard.Ahead, error)
+	TimeToLiveAt(ctx context.Context, epoch shard.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
 	AwaitEnded(ctx context.Context, id int64) error
 	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
 	Drop(ctx context.Context, ended []lease.Ref) error

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
@@ -209,7 +208,7 @@ func (l *shardCalls) SweepTo(ctx context.Context, rev int64) error {
 }
 
 // RenewAt renews a lease.
-func (l *shardCalls) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (ttl int64, err error) {
+func (l *shardCalls) RenewAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
 	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return 0, err
@@ -219,7 +218,7 @@ func (l *shardCalls) RenewAt(ctx context.Context, epoch contract.AuthEpoch, id i
 }
 
 // RenewAheadAt renews a lease, without a proof.
-func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch, id int64) (a shard.Ahead, err error) {
+func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (a shard.Ahead, err error) {
 	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return a, err
@@ -230,7 +229,7 @@ func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch contract.AuthEpoch,
 }
 
 // TimeToLiveAt asks for a lease's life.
-func (l *shardCalls) TimeToLiveAt(ctx context.Context, epoch contract.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
+func (l *shardCalls) TimeToLiveAt(ctx context.Context, epoch shard.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
 		return appendEpoch(appendBool(binary.AppendVarint(dst, id), attached), epoch)
 	})

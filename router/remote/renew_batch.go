@@ -4,12 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 // RenewBatch renews several leases.
-func (l *remoteLeader) RenewBatch(ctx context.Context, epoch contract.AuthEpoch, ids []int64) (ttls []int64, err error) {
+func (l *remoteLeader) RenewBatch(ctx context.Context, epoch shard.AuthEpoch, ids []int64) (ttls []int64, err error) {
 	r, err := l.call(ctx, true, methodRenewBatch, func(dst []byte) []byte { return appendEpoch(appendVarints(dst, ids), epoch) })
 	if err != nil {
 		return nil, err

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
+	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
@@ -32,8 +32,8 @@ func appendSpans(dst []byte, spans []keys.Span) []byte {
 }
 
 // appendEpoch writes the request's auth epoch, if it has one, as the last field.
-func appendEpoch(dst []byte, epoch contract.AuthEpoch) []byte {
-	if epoch != contract.AnyEpoch {
+func appendEpoch(dst []byte, epoch shard.AuthEpoch) []byte {
+	if epoch != shard.AnyEpoch {
 		return binary.AppendUvarint(dst, uint64(epoch))
 	}
 	return dst
@@ -116,11 +116,11 @@ func (r *reader) spans() []keys.Span {
 }
 
 // epoch reads what appendEpoch wrote.
-func (r *reader) epoch() contract.AuthEpoch {
+func (r *reader) epoch() shard.AuthEpoch {
 	if len(r.rest) == 0 {
-		return contract.AnyEpoch
+		return shard.AnyEpoch
 	}
-	return contract.AuthEpoch(r.uvarint())
+	return shard.AuthEpoch(r.uvarint())
 }
 
 // done reports an error if a part of the message was missing or malformed. What follows the

@@ -32,7 +32,6 @@ var layers = [][]group{
 	{{"keyspace", "keyspace"}},
 	{{"router", "router"}},
 	{{"shard", "shard"}, {"system", "system"}},
-	{{"contract", "internal/contract shard/commit"}},
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"auth", "auth"}, {"raft", "internal/raft"}},
 	{{"peer", "internal/peer"}, {"directory", "internal/datadir"}},
 	{{"format", "internal/format internal/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
@@ -240,6 +239,9 @@ func TestImportTable(t *testing.T) {
 	// The set is closed under imports, so client and fence cannot reach the server indirectly either.
 	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "internal/format/queue", "internal/format/leaderhint", "internal/base"}
 	forbid(libraries, except(libraries...))
+	// Apart from test support, internal holds only what lies below the server's packages.
+	server := strings.Fields("cmd node api lock placement backup keyspace router shard system mvcc lease auth")
+	forbid(slices.DeleteFunc(except("internal/test"), func(folder string) bool { return !strings.HasPrefix(folder, "internal/") }), server)
 	helpers := []string{"bench", "e2e", "internal/test", "latchkeytest"}
 	forbid(except(helpers...), helpers)
 }

@@ -3,7 +3,6 @@ package lint
 import (
 	"fmt"
 	"go/ast"
-	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -64,10 +63,10 @@ func (s *source) ownInterface(e ast.Expr, declared map[string]bool) bool {
 
 // sideChannels finds optional interfaces and context values outside the files that may have them.
 func sideChannels(s *source, declared map[string]bool) []string {
-	if s.test() || path.Base(s.name) == "deprecated.go" || strings.HasPrefix(s.name, "e2e/") {
+	if s.test() || strings.HasPrefix(s.name, "e2e/") {
 		return nil
 	}
-	faults := uses(s, module+"/internal/contract", map[string]bool{"Optional": true, "Carry": true, "Carried": true}, "adapts a released interface with contract.")
+	var faults []string
 	for n := range ast.Preorder(s.file) {
 		var asserted []ast.Expr
 		switch n := n.(type) {
@@ -104,12 +103,11 @@ func TestSideChannelsAreFound(t *testing.T) {
 	declared := declaredInterfaces(sources(t))
 	for _, tc := range []struct{ name, code, want string }{
 		{"lock/a.go", "_ = v.(Keyspace)", optional},
-		{"lock/a.go", "_ = v.(contract.Reader)", optional},
+		{"lock/a.go", "_ = v.(router.Writer)", optional},
 		{"lock/a.go", "_ = v.(interface{ Pace() })", optional},
 		{"lock/a.go", "switch v.(type) { case Peers: }", optional},
 		{"lock/a.go", "_ = ctx.Value(key{})", "lock/a.go:1 reads a context value"},
 		{"lock/a.go", "_, _, _ = v.(io.Closer), v.(Grant), v.(interface{ GetKey() []byte })", ""},
-		{"lock/deprecated.go", "_ = v.(Keyspace)", ""},
 	} {
 		s, err := parseSource(tc.name, []byte("package lock; func f() { "+tc.code+" }"))
 		if err != nil {

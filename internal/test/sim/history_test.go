@@ -186,7 +186,7 @@ func send(ctx context.Context, p *process, req proto.Message) (proto.Message, er
 	case *pb.LeaseRevokeRequest:
 		return p.router.LeaseRevoke(ctx, r)
 	case *pb.LeaseKeepAliveRequest:
-		return p.router.LeaseRenew(ctx, r.ID)
+		return p.router.LeaseRenew(ctx, r.ID, nil)
 	case *pb.LeaseTimeToLiveRequest:
 		return p.router.LeaseTimeToLive(ctx, r)
 	default:

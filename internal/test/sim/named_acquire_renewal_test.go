@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -27,9 +27,9 @@ func renewingCommand(name string, session int64) *lockcmd.Command {
 	return &lockcmd.Command{Key: key, Check: &lockcmd.Check{Required: true}, Ops: []*lockcmd.Op{{Key: key, Lease: session}}, Renew: true}
 }
 
-func writeOf(c *lockcmd.Command) *contract.Write {
+func writeOf(c *lockcmd.Command) *router.Write {
 	payload, err := raft.EncodeRequest(c)
-	return &contract.Write{Request: c, Payload: payload, Err: err}
+	return &router.Write{Request: c, Payload: payload, Err: err}
 }
 
 // sessionOnA grants a session on shard A.
@@ -53,7 +53,7 @@ func (c *cluster) restartsTimer(id int64, fn func()) bool {
 	c.tb.Helper()
 	remaining := func() time.Duration {
 		d := c.node(1).shards()[shardA]
-		life, ok, err := d.TimeToLiveAt(c.ctx, contract.AuthEpoch(d.Fence().Epoch), id, false)
+		life, ok, err := d.TimeToLiveAt(c.ctx, shard.AuthEpoch(d.Fence().Epoch), id, false)
 		if !ok {
 			c.tb.Fatalf("lease %d is missing: %v", id, err)
 		}
@@ -99,7 +99,7 @@ func TestAcquireRenewsWithoutAnotherCall(t *testing.T) {
 }
 
 func TestAcquireRenewsOnlyForAFreeLock(t *testing.T) {
-	inBothModes(t, bubble, func(c *cluster, mode contract.Mode) {
+	inBothModes(t, bubble, func(c *cluster, mode router.Mode) {
 		id, other := c.sessionOnA(), c.leasesAt(shardA, 2)[1]
 		c.node(1).grant(c.tb, other, 3600)
 		must(c.tb, c.proposing(nil, renewingCommand("a/busy", other)))
@@ -200,7 +200,7 @@ func TestAcquireRenewsOnlyWithPermission(t *testing.T) {
 		u := p.as(c.tb, "u")
 		for id, permitted := range map[int64]bool{1: false, 2: true} {
 			w := writeOf(renewingCommand(fmt.Sprint("a/", id), id))
-			if renewed := c.restartsTimer(id, func() { _ = p.write(u, contract.Single, w) }); renewed != permitted || turnedAway(w.Err) == permitted {
+			if renewed := c.restartsTimer(id, func() { _ = p.write(u, router.Single, w) }); renewed != permitted || turnedAway(w.Err) == permitted {
 				c.tb.Errorf("lease %d: renewed %v, %v", id, renewed, w.Err)
 			}
 		}

@@ -10,8 +10,9 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // aheadCounted counts what was asked ahead.
@@ -186,7 +187,7 @@ func TestLockGoesRoundAskedAhead(t *testing.T) {
 }
 
 // readAhead returns what the read of an early renewal finds of the key a/x.
-func (c *cluster) readAhead(proved contract.RangeFunc) *pb.RangeResponse {
+func (c *cluster) readAhead(proved router.RangeFunc) *pb.RangeResponse {
 	c.tb.Helper()
 	resp, err := proved(c.ctx, &pb.RangeRequest{Key: []byte("a/x")})
 	if err != nil {
@@ -204,11 +205,11 @@ func TestRenewalAheadNeedsALaterBatch(t *testing.T) {
 		if ttl != 3600 || err != nil {
 			c.tb.Fatalf("the TTL is %d: %v", ttl, err)
 		}
-		p.hang(c.tb, contract.NoLease, "b/x", "c/x")
+		p.hang(c.tb, shard.NoLease, "b/x", "c/x")
 		if resp := c.readAhead(proved); resp != nil {
 			c.tb.Errorf("batches of other shards passed the mark: %v", resp)
 		}
-		p.hang(c.tb, contract.NoLease, "a/y")
+		p.hang(c.tb, shard.NoLease, "a/y")
 		if resp := c.readAhead(proved); len(resp.GetKvs()) != 1 {
 			c.tb.Errorf("after a later batch, the read returned %v", resp)
 		}
@@ -229,13 +230,13 @@ func TestRenewalAheadOfAReusedLeaseID(t *testing.T) {
 			}
 			return interference{}
 		})
-		var proved contract.RangeFunc
+		var proved router.RangeFunc
 		renewal := meanwhile(func() (ttl int64, err error) {
 			ttl, proved, err = c.node(3).router.LeaseRenewAhead(c.ctx, id, []byte("a/x"))
 			return ttl, err
 		})
 		time.Sleep(20 * time.Millisecond)
-		c.node(3).hang(c.tb, contract.NoLease, "a/y")
+		c.node(3).hang(c.tb, shard.NoLease, "a/y")
 		c.drop(shardA, func(l link, m *raftpb.Message) bool { return l.to == 3 && len(m.Entries) > 0 })
 		p.revoke(c.tb, id)
 		p.grant(c.tb, id, 3600)
@@ -251,7 +252,7 @@ func TestRenewalAheadOfAReusedLeaseID(t *testing.T) {
 // A mark alone must not look like a renewal.
 func TestRenewalAheadOfAMissingLease(t *testing.T) {
 	bubble(t, func(c *cluster) {
-		for _, id := range []int64{contract.NoLease, c.leaseAt(shardA), c.leaseAt(shardB)} {
+		for _, id := range []int64{shard.NoLease, c.leaseAt(shardA), c.leaseAt(shardB)} {
 			for _, key := range []string{"a/x", "b/x"} {
 				if ttl, _, _ := c.node(3).router.LeaseRenewAhead(c.ctx, id, []byte(key)); ttl != 0 {
 					c.tb.Errorf("lease %d with the key %s has the TTL %d", id, key, ttl)

@@ -73,7 +73,7 @@ func (p *process) wantNotRenewed(tb testing.TB, id int64) {
 func TestLaggingNodeServesNoAnonymousLeaseCall(t *testing.T) {
 	calls := map[string]func(ctx context.Context, r *router.Router, id int64) error{
 		"renew": func(ctx context.Context, r *router.Router, id int64) error {
-			_, err := r.LeaseRenew(ctx, id)
+			_, err := r.LeaseRenew(ctx, id, nil)
 			return err
 		},
 		"keys": func(ctx context.Context, r *router.Router, id int64) error {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // These tests are about which leases a renewal reaches besides its own.
@@ -25,7 +25,7 @@ import (
 func (p *process) keepAlive(tb testing.TB, user string, id int64, d time.Duration) {
 	tb.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
-		if resp, err := p.router.LeaseRenew(p.as(tb, user), id); err != nil || resp.TTL == 0 {
+		if resp, err := p.router.LeaseRenew(p.as(tb, user), id, nil); err != nil || resp.TTL == 0 {
 			tb.Fatalf("renew %x: %v, %v", id, resp, err)
 		}
 	}
@@ -58,7 +58,7 @@ type placedLease struct {
 
 func (s placedLease) LeaseNear([]byte) int64 { return s.id }
 
-func (s placedLease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota contract.Quota) (*pb.LeaseGrantResponse, error) {
+func (s placedLease) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest, quota router.Quota) (*pb.LeaseGrantResponse, error) {
 	defer s.other()
 	return s.grouping.LeaseGrant(ctx, r, quota)
 }
@@ -157,7 +157,7 @@ func TestLeaseDoesNotRenewItsNeighbour(t *testing.T) {
 func (p *process) backupLeases(tb testing.TB) (ids []int64) {
 	tb.Helper()
 	var file bytes.Buffer
-	if err := p.router.WriteSnapshot(p.as(tb, auth.Root), &file); err != nil {
+	if err := p.router.WriteSnapshot(p.as(tb, auth.Root), &file, nil); err != nil {
 		tb.Fatal(err)
 	}
 	file.Write(make([]byte, (backup.Align-file.Len()%backup.Align)%backup.Align))

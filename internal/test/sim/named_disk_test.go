@@ -89,7 +89,7 @@ func (c *cluster) loadDisks(length time.Duration, fault func()) (lastSlow time.D
 		p, key := c.nodes[i%nodes].running(), []byte{byte('a' + i/nodes)}
 		// clientv3 renews after a third of the TTL, and gives up after the rest.
 		repeat(5*time.Second/3, 10*time.Second/3, func() error {
-			resp, err := p.router.LeaseRenew(c.ctx, id)
+			resp, err := p.router.LeaseRenew(c.ctx, id, nil)
 			if err == nil && resp.TTL <= 0 {
 				err = fmt.Errorf("lease %d has expired", id)
 			}

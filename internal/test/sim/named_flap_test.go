@@ -33,7 +33,7 @@ func TestLeaderBehindSlowLinksIsProved(t *testing.T) {
 		})
 		time.Sleep(20 * time.Second)
 		for range 3 {
-			kept, err := c.node(1).router.LeaseRenew(t.Context(), id)
+			kept, err := c.node(1).router.LeaseRenew(t.Context(), id, nil)
 			if err != nil || kept.TTL != 60 {
 				t.Errorf("renewed: %v, %v", kept, err)
 			}
@@ -114,7 +114,7 @@ func TestCallsOutliveMomentsWithoutALeader(t *testing.T) {
 		})
 		for range 3 {
 			_, until := r.LeaderUntil()
-			kept, err := c.node(2).router.LeaseRenew(t.Context(), id)
+			kept, err := c.node(2).router.LeaseRenew(t.Context(), id, nil)
 			if err != nil || kept.TTL != 60 {
 				t.Errorf("renewed: %v, %v", kept, err)
 			}

@@ -10,39 +10,38 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
 )
 
 // enqueue returns the write that creates a key on a lease.
-func enqueue(key string, lease int64) *contract.Write {
+func enqueue(key string, lease int64) *router.Write {
 	c := &lockcmd.Command{Key: []byte(key), Ops: []*lockcmd.Op{{Key: []byte(key), Lease: lease}}}
 	payload, err := raft.EncodeRequest(c)
-	return &contract.Write{Request: c, Payload: payload, Err: err}
+	return &router.Write{Request: c, Payload: payload, Err: err}
 }
 
 // write returns the error of the first write of a batch.
-func (p *process) write(ctx context.Context, mode contract.Mode, writes ...*contract.Write) error {
-	p.router.Backend().Write(ctx, contract.Batch{Writes: writes, Mode: mode, Waiting: func() {}})
+func (p *process) write(ctx context.Context, mode router.Mode, writes ...*router.Write) error {
+	p.router.Write(ctx, router.Batch{Writes: writes, Mode: mode, Waiting: func() {}})
 	return writes[0].Err
 }
 
-func inBothModes(t *testing.T, start func(*testing.T, func(*cluster)), test func(*cluster, contract.Mode)) {
+func inBothModes(t *testing.T, start func(*testing.T, func(*cluster)), test func(*cluster, router.Mode)) {
 	t.Helper()
-	for name, mode := range map[string]contract.Mode{"single": contract.Single, "grouped": contract.Grouped} {
+	for name, mode := range map[string]router.Mode{"single": router.Single, "grouped": router.Grouped} {
 		t.Run(name, func(t *testing.T) { start(t, func(c *cluster) { test(c, mode) }) })
 	}
 }
 
 func TestCommandForSeveralShardsIsNotProposed(t *testing.T) {
-	inBothModes(t, bubble, func(c *cluster, mode contract.Mode) {
+	inBothModes(t, bubble, func(c *cluster, mode router.Mode) {
 		command := &lockcmd.Command{Key: []byte("a/1"), Ops: []*lockcmd.Op{{Key: []byte("b/1")}}}
-		w := &contract.Write{Request: command}
+		w := &router.Write{Request: command}
 		w.Payload, _ = raft.EncodeRequest(command)
 		err := c.node(3).write(c.tb.Context(), mode, w)
-		if result, _ := w.Result.(*lockcmd.Result); !errors.Is(err, mode.MayWait(contract.ForShard)) || err == nil && result.Status != lockcmd.Unsupported {
+		if result, _ := w.Result.(*lockcmd.Result); !errors.Is(err, mode.MayWait(router.ForShard)) || err == nil && result.Status != lockcmd.Unsupported {
 			c.tb.Errorf("got %v, %v", result, err)
 		}
 	})
@@ -50,7 +49,7 @@ func TestCommandForSeveralShardsIsNotProposed(t *testing.T) {
 
 // Apply would reject the command too, so the test looks at the log.
 func TestCommandForALockedKeyIsNotProposed(t *testing.T) {
-	inBothModes(t, coordinated, func(c *cluster, mode contract.Mode) {
+	inBothModes(t, coordinated, func(c *cluster, mode router.Mode) {
 		t, leader := c.tb, c.node(3)
 		c.delayStep(shardA, 2, 200*time.Millisecond)
 		txn := c.node(1).txn(t.Context(), putBoth("1", absent("b/x")))
@@ -61,7 +60,7 @@ func TestCommandForALockedKeyIsNotProposed(t *testing.T) {
 		if added := leader.replica(shardB).Applied() - before; added > 0 {
 			t.Errorf("%d entries while the key was locked", added)
 		}
-		if _, err := written.wait(); !errors.Is(err, mode.MayWait(contract.ForRetry)) {
+		if _, err := written.wait(); !errors.Is(err, mode.MayWait(router.ForRetry)) {
 			t.Errorf("the command: %v", err)
 		}
 		if _, err := txn.wait(); err != nil {
@@ -75,7 +74,7 @@ func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 	for name, behind := range map[string]uint64{"owner": shardC, "key": shardB} {
 		for lag, want := range map[time.Duration]error{
 			20 * time.Millisecond: auth.ErrPermissionDenied,
-			time.Second:           contract.ForLease,
+			time.Second:           router.ForLease,
 		} {
 			t.Run(fmt.Sprint(name, "/", lag, "/grouped"), func(t *testing.T) {
 				bubble(t, func(c *cluster) {
@@ -93,9 +92,9 @@ func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 						t.Fatal(err)
 					}
 					time.AfterFunc(lag, heal)
-					renewed := meanwhile(func() ([]int64, error) { return three.router.Backend().LeaseRenewBatch(u, []int64{tainted}), nil })
-					w, began := []*contract.Write{enqueue("a/1", tainted), enqueue("a/2", clean), enqueue("a/3", 0)}, time.Now()
-					three.write(u, contract.Grouped, w...)
+					renewed := meanwhile(func() ([]int64, error) { return three.router.LeaseRenewBatch(u, []int64{tainted}), nil })
+					w, began := []*router.Write{enqueue("a/1", tainted), enqueue("a/2", clean), enqueue("a/3", 0)}, time.Now()
+					three.write(u, router.Grouped, w...)
 					if took := time.Since(began); !errors.Is(w[0].Err, want) || w[1].Err != nil || w[2].Err != nil || took > time.Second/2 {
 						t.Errorf("got %v, %v and %v after %v", w[0].Err, w[1].Err, w[2].Err, took)
 					}
@@ -117,7 +116,7 @@ func TestSlowShardOfALeaseDelaysOtherCallsOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		one.enableUsers(t)
-		u, root, store := three.as(t, "u"), one.as(t, auth.Root), three.router.Backend()
+		u, root, store := three.as(t, "u"), one.as(t, auth.Root), three.router
 		time.AfterFunc(time.Second, c.lag(shardC, 3))
 		if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("c/x")}); err != nil {
 			t.Fatal(err)
@@ -130,21 +129,21 @@ func TestSlowShardOfALeaseDelaysOtherCallsOnce(t *testing.T) {
 			}
 			cancel()
 		}
-		for i, quota := range []contract.Quota{contract.BeyondQuota, contract.WithinQuota, contract.WithinQuota} {
-			w, began := []*contract.Write{enqueue("a/1", slow), enqueue("a/2", 0)}, time.Now()
-			store.Write(u, contract.Batch{Writes: w, Quota: quota, Mode: contract.Grouped, Waiting: func() {}})
-			if took := time.Since(began); !errors.Is(w[0].Err, contract.ForLease) || w[1].Err != nil || (took > prompt) != (i == 1) {
+		for i, quota := range []router.Quota{router.BeyondQuota, router.WithinQuota, router.WithinQuota} {
+			w, began := []*router.Write{enqueue("a/1", slow), enqueue("a/2", 0)}, time.Now()
+			store.Write(u, router.Batch{Writes: w, Quota: quota, Mode: router.Grouped, Waiting: func() {}})
+			if took := time.Since(began); !errors.Is(w[0].Err, router.ForLease) || w[1].Err != nil || (took > prompt) != (i == 1) {
 				t.Errorf("group %d: %v and %v after %v", i, w[0].Err, w[1].Err, took)
 			}
 		}
-		if err := three.write(u, contract.Grouped, enqueue("a/3", slow), enqueue("a/4", slow)); err != nil {
+		if err := three.write(u, router.Grouped, enqueue("a/3", slow), enqueue("a/4", slow)); err != nil {
 			t.Errorf("a group of one session did not wait: %v", err)
 		}
 	})
 }
 
 func TestRevokedPermissionStopsACommand(t *testing.T) {
-	inBothModes(t, bubble, func(c *cluster, mode contract.Mode) {
+	inBothModes(t, bubble, func(c *cluster, mode router.Mode) {
 		t, one, three := c.tb, c.node(1), c.node(3)
 		one.enableUsers(t)
 		u := three.as(t, "u")

@@ -6,8 +6,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
+	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/shard"
 )
 
 // A cross-shard transaction is acknowledged before its other participants apply it. On an idle shard, its key lock's
@@ -15,14 +16,14 @@ import (
 func TestReadInShardSeesAnAcknowledgedTransaction(t *testing.T) {
 	key := []byte("b/x")
 	for name, run := range map[string]struct {
-		query contract.Query
+		query router.Query
 		hides func(node, shardID uint64) bool
 	}{
-		"key":    {query: contract.Query{Range: &pb.RangeRequest{Key: key}}},
-		"range":  {query: contract.Query{Range: &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")}}},
-		"scoped": {query: contract.Query{Range: &pb.RangeRequest{Key: key}, Scope: &contract.Scope{Key: key}}},
+		"key":    {query: router.Query{Range: &pb.RangeRequest{Key: key}}},
+		"range":  {query: router.Query{Range: &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")}}},
+		"scoped": {query: router.Query{Range: &pb.RangeRequest{Key: key}, Scope: &shard.Scope{Key: key}}},
 		"remote": {
-			query: contract.Query{Range: &pb.RangeRequest{Key: key}},
+			query: router.Query{Range: &pb.RangeRequest{Key: key}},
 			hides: func(node, shardID uint64) bool { return node == 3 && shardID == shardB },
 		},
 	} {
@@ -31,8 +32,8 @@ func TestReadInShardSeesAnAcknowledgedTransaction(t *testing.T) {
 				c.place(shardA, c.nodes[0])
 				c.place(shardB, c.nodes[1])
 				rev := c.unfinished(c.tb, 200*time.Millisecond)
-				run.query.Consistency = contract.InShard
-				resp, err := c.node(3).router.Backend().Read(c.ctx, run.query)
+				run.query.Consistency = router.InShard
+				resp, err := c.node(3).router.Read(c.ctx, run.query)
 				if err != nil || len(resp.Kvs) != 1 || resp.Kvs[0].ModRevision != rev {
 					c.tb.Errorf("the read returned %v, %v; want the put at revision %d", resp, err, rev)
 				}
@@ -47,8 +48,8 @@ func TestReadInShardIgnoresKeyLocksOutsideItsScope(t *testing.T) {
 		c.place(shardA, c.nodes[0])
 		c.place(shardB, c.nodes[1])
 		c.unfinished(c.tb, 200*time.Millisecond)
-		_, err := c.node(3).router.Backend().Read(c.ctx, contract.Query{
-			Range: &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")}, Consistency: contract.InShard, Scope: new(contract.Scope),
+		_, err := c.node(3).router.Read(c.ctx, router.Query{
+			Range: &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")}, Consistency: router.InShard, Scope: new(shard.Scope),
 		})
 		if err != nil || !c.held("b/x") {
 			c.tb.Errorf("the read waited for the key lock: %v", err)

@@ -57,7 +57,7 @@ func (c *cluster) leaseFromAfar() {
 			t.Fatalf("attach %s: %v", key, err)
 		}
 	}
-	if kept, err := p.router.LeaseRenew(t.Context(), id); err != nil || kept.TTL != 60 {
+	if kept, err := p.router.LeaseRenew(t.Context(), id, nil); err != nil || kept.TTL != 60 {
 		t.Fatalf("renewed: %v, %v", kept, err)
 	}
 	life, err := p.router.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: id, Keys: true})

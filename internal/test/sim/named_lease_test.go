@@ -275,7 +275,7 @@ func TestPickedLeasesHaveTheirHomeHere(t *testing.T) {
 				if err != nil {
 					t.Fatalf("grant at node %d: %v", node, err)
 				}
-				if _, err := p.router.LeaseRenew(t.Context(), resp.ID); err != nil {
+				if _, err := p.router.LeaseRenew(t.Context(), resp.ID, nil); err != nil {
 					t.Fatalf("renewal at node %d: %v", node, err)
 				}
 				homes[c.homeOf(resp.ID)] = true

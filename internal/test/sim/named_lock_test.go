@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -26,13 +26,13 @@ import (
 type grouping struct{ lock.Keyspace }
 
 // Write offers the commands with an even mod revision, which include all new entries, to a group first.
-func (r grouping) Write(ctx context.Context, b contract.Batch) {
+func (r grouping) Write(ctx context.Context, b router.Batch) {
 	w := b.Writes[0]
 	if c, _ := w.Request.(*lockcmd.Command); len(c.GetKey()) > 0 && c.GetModRevision()%2 == 0 {
 		if w.Payload, w.Err = raft.EncodeRequest(c); w.Err == nil {
-			r.Keyspace.Write(ctx, contract.Batch{Writes: b.Writes, Quota: b.Quota, Mode: contract.Grouped, Waiting: func() {}})
+			r.Keyspace.Write(ctx, router.Batch{Writes: b.Writes, Quota: b.Quota, Mode: router.Grouped, Waiting: func() {}})
 		}
-		if !errors.As(w.Err, new(contract.DeclinedError)) {
+		if !errors.As(w.Err, new(router.DeclinedError)) {
 			return
 		}
 		w.Err = nil

@@ -35,7 +35,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 		p.grant(t, other, 2)
 		renewed := time.Now()
 		abreast(t, count, func(id int64) error {
-			_, err := p.router.LeaseRenew(t.Context(), id)
+			_, err := p.router.LeaseRenew(t.Context(), id, nil)
 			return err
 		})
 		end := time.Now().Add(ttl * time.Second)

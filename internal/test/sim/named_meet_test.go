@@ -96,7 +96,7 @@ func TestLeaseThatCouldNotEndIsRenewed(t *testing.T) {
 		if !c.held("a/x") {
 			c.unshown("it is settled")
 		}
-		resp, err := p.router.LeaseRenew(t.Context(), id)
+		resp, err := p.router.LeaseRenew(t.Context(), id, nil)
 		if err != nil || resp.TTL != 1 {
 			t.Fatalf("a lease that has not ended is renewed: %v, %v", resp, err)
 		}

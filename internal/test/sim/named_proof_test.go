@@ -235,7 +235,7 @@ func renewalOfAnEarlierTerm(tb testing.TB, c *cluster, silent time.Duration) {
 	p.grant(tb, id, ttl)
 	time.Sleep(silent)
 	reached, resume := c.stallOnce(1, shardA, "renewed")
-	renewed := meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(tb.Context(), id) })
+	renewed := meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(tb.Context(), id, nil) })
 	<-reached
 	term := p.shards()[shardA].Replica().Serving()
 	c.place(shardA, c.nodes[1])

@@ -103,7 +103,7 @@ func TestForeignKeyOnARemoteShardIsChecked(t *testing.T) {
 		gate.enableUsers(c.tb)
 		for _, p := range []*process{gate, c.at(4)} {
 			u := p.as(c.tb, "u")
-			if _, err := p.router.LeaseRenew(u, id); !errors.Is(err, auth.ErrPermissionDenied) {
+			if _, err := p.router.LeaseRenew(u, id, nil); !errors.Is(err, auth.ErrPermissionDenied) {
 				c.tb.Errorf("a keepalive at node %d: %v", p.node.id, err)
 			}
 			if _, err := p.router.LeaseLeases(u, &pb.LeaseLeasesRequest{}); !errors.Is(err, auth.ErrPermissionDenied) {
@@ -140,11 +140,11 @@ func TestBackupCoversRemoteShards(t *testing.T) {
 			c.tb.Fatalf("leases: %v, %v", list, err)
 		}
 		var want bytes.Buffer
-		if err := c.at(4).router.WriteSnapshot(c.ctx, &want); err != nil {
+		if err := c.at(4).router.WriteSnapshot(c.ctx, &want, nil); err != nil {
 			c.tb.Fatal(err)
 		}
 		var sized sizedBuffer
-		if err := gate.router.WriteSnapshot(c.ctx, &sized); err != nil || sized.size != int64(want.Len()) || !bytes.Equal(sized.Bytes(), want.Bytes()) {
+		if err := gate.router.WriteSnapshot(c.ctx, &sized, &sized); err != nil || sized.size != int64(want.Len()) || !bytes.Equal(sized.Bytes(), want.Bytes()) {
 			c.tb.Errorf("%d bytes were announced and %d written (%v), want %d", sized.size, sized.Len(), err, want.Len())
 		}
 		got := &pausingWriter{pause: func() {
@@ -152,7 +152,7 @@ func TestBackupCoversRemoteShards(t *testing.T) {
 			c.at(4).splitting("b/2").commits()
 			time.Sleep(time.Minute)
 		}}
-		if err := gate.router.WriteSnapshot(c.ctx, got); err != nil || !bytes.Equal(got.Bytes(), want.Bytes()) || got.Len() < 8*600<<10 {
+		if err := gate.router.WriteSnapshot(c.ctx, got, nil); err != nil || !bytes.Equal(got.Bytes(), want.Bytes()) || got.Len() < 8*600<<10 {
 			c.tb.Errorf("the backup has %d bytes (%v), want the same %d as through a holder", got.Len(), err, want.Len())
 		}
 		c.awaitWiped(4, shardB)
@@ -164,7 +164,7 @@ func TestBackupWithoutAShardIsRefused(t *testing.T) {
 		c.cutPower(4)
 		c.cutPower(6)
 		time.Sleep(4 * gate.election())
-		if err := gate.router.WriteSnapshot(c.ctx, io.Discard); !errors.Is(err, router.ErrIncompleteBackup) {
+		if err := gate.router.WriteSnapshot(c.ctx, io.Discard, nil); !errors.Is(err, router.ErrIncompleteBackup) {
 			c.tb.Errorf("the backup: %v", err)
 		}
 	})
@@ -211,6 +211,8 @@ type sizedBuffer struct {
 
 	size int64
 }
+
+func (*sizedBuffer) Measuring(int64) error { return nil }
 
 func (b *sizedBuffer) Announce(size int64) error {
 	b.size = size

@@ -12,7 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
@@ -49,7 +48,7 @@ func (c *cluster) stopApplyOf(id uint64, nodes ...uint64) (resume func()) {
 }
 
 func (p *process) renewingLease(ctx context.Context, id int64) *later[*pb.LeaseKeepAliveResponse] {
-	return meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(ctx, id) })
+	return meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(ctx, id, nil) })
 }
 
 // holdLock acquires a/lock with a TTL of 3 s. The caller closes the service.
@@ -283,7 +282,7 @@ func TestScopedBarrierFailsOnALockedKey(t *testing.T) {
 		d := a.leader(shardB)
 		bound := must(c.tb, meanwhile(func() (uint64, error) { return d.CommitBound(c.ctx) }))
 		for key, locked := range map[string]bool{"b/x": true, "b/y": false} {
-			if err := d.AwaitScope(c.ctx, bound, &contract.Scope{Key: []byte(key)}); (err != nil) != locked {
+			if err := d.AwaitScope(c.ctx, bound, &shard.Scope{Key: []byte(key)}); (err != nil) != locked {
 				c.tb.Errorf("%s: %v", key, err)
 			}
 		}
@@ -295,7 +294,7 @@ func (p *process) wantBatchRenewed(ctx context.Context, ids []int64, want ...int
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if got := p.router.Backend().LeaseRenewBatch(ctx, ids); !slices.Equal(got, want) {
+	if got := p.router.LeaseRenewBatch(ctx, ids); !slices.Equal(got, want) {
 		tb.Errorf("node %d renewed a batch for %v s, want %v", p.node.id, got, want)
 	}
 }

@@ -157,5 +157,5 @@ func (p *process) holdsKeys(tb testing.TB, n int) {
 }
 
 func (p *process) renewing(id int64) *later[*pb.LeaseKeepAliveResponse] {
-	return meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(p.ctx, id) })
+	return meanwhile(func() (*pb.LeaseKeepAliveResponse, error) { return p.router.LeaseRenew(p.ctx, id, nil) })
 }

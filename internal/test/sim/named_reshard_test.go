@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/placement/control"
+	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -218,11 +219,11 @@ func TestRetiredSourceProvesNothing(t *testing.T) {
 			return resp.GetCount() == 1, err
 		},
 		"range in shard": func(p *process, _ int64) (bool, error) {
-			resp, err := p.router.RangeInShard(p.ctx, &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")})
+			resp, err := p.router.Read(p.ctx, router.Query{Range: &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")}, Consistency: router.InShard})
 			return resp.GetCount() == 1, err
 		},
 		"keepalive": func(p *process, id int64) (bool, error) {
-			resp, err := p.router.LeaseRenew(p.ctx, id)
+			resp, err := p.router.LeaseRenew(p.ctx, id, nil)
 			return resp.GetTTL() == 60, err
 		},
 		"time to live": func(p *process, id int64) (bool, error) {
@@ -235,7 +236,7 @@ func TestRetiredSourceProvesNothing(t *testing.T) {
 		},
 		"backup": func(p *process, _ int64) (bool, error) {
 			var b strings.Builder
-			err := p.router.WriteSnapshot(p.ctx, &b)
+			err := p.router.WriteSnapshot(p.ctx, &b, nil)
 			return strings.Contains(b.String(), "after the split"), err
 		},
 	}
@@ -408,7 +409,7 @@ func TestBackupKeepsRetiredShards(t *testing.T) {
 		value := strings.Repeat("on disk ", 100)
 		p.put(t, "b/x", value)
 		out := &slowWriter{resume: make(chan struct{})}
-		backup := meanwhile(func() (none struct{}, err error) { return none, p.router.WriteSnapshot(c.ctx, out) })
+		backup := meanwhile(func() (none struct{}, err error) { return none, p.router.WriteSnapshot(c.ctx, out, nil) })
 		blocks(t, "the backup", backup)
 		c.splitB().commits()
 		c.eventually("another node wipes the source", func() bool { return c.node(2).local.Get(shardB) == nil })

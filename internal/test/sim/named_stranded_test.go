@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // stranded does what a node does for its lock streams: it surveys shard B until a read barrier passes.
@@ -20,7 +21,7 @@ func (p *process) stranded(ctx context.Context) bool {
 	defer cancel()
 	go func() {
 		defer cancel()
-		_, _ = p.router.RangeInShard(ctx, &pb.RangeRequest{Key: []byte("b/x")})
+		_, _ = p.router.Read(ctx, router.Query{Range: &pb.RangeRequest{Key: []byte("b/x")}, Consistency: router.InShard})
 	}()
 	for timing.Sleep(ctx, 250*time.Millisecond) {
 		if p.router.Stranded(ctx, shardB) {

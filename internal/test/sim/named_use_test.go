@@ -42,7 +42,7 @@ func (p *process) use(tb testing.TB, id int64, key string) *use {
 		defer t.Stop()
 		for {
 			began := time.Now()
-			if ttl, err := p.router.LeaseRenew(tb.Context(), id); err != nil || ttl.TTL == 0 {
+			if ttl, err := p.router.LeaseRenew(tb.Context(), id, nil); err != nil || ttl.TTL == 0 {
 				tb.Errorf("renewal: %v, %v", ttl, err)
 			}
 			put := time.Now()

@@ -90,7 +90,7 @@ func turnedAway(err error) bool {
 func TestLostRightsOverLeasesHold(t *testing.T) {
 	uses := map[string]func(ctx context.Context, p *process, id int64) error{
 		"renew": func(ctx context.Context, p *process, id int64) error {
-			_, err := p.router.LeaseRenew(ctx, id)
+			_, err := p.router.LeaseRenew(ctx, id, nil)
 			return err
 		},
 		"revoke": func(ctx context.Context, p *process, id int64) error {
@@ -204,7 +204,7 @@ func TestForeignKeysOfALeaseAreJudgedByWhatIsThere(t *testing.T) {
 			return err
 		},
 		"renew": func(ctx context.Context, p *process, id int64) error {
-			_, err := p.router.LeaseRenew(ctx, id)
+			_, err := p.router.LeaseRenew(ctx, id, nil)
 			return err
 		},
 		"put": func(ctx context.Context, p *process, id int64) error {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
-	"github.com/latchkey-db/latchkey/internal/contract"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/layout"
@@ -33,7 +32,7 @@ type Config struct {
 	HostID func(node uint64) string
 	// Oracle and Observer are passed to each replica.
 	Oracle   raft.Oracle
-	Observer contract.Observer
+	Observer shard.Observer
 	// Election is Raft's election timeout.
 	Election time.Duration
 	// Linger is how long a removed replica, or that of a retired shard, keeps running, so that requests in flight
@@ -64,7 +63,7 @@ type Set struct {
 
 	// mu orders changes of running and layout, and protects the fields below.
 	mu     slowMutex
-	others contract.OtherShards
+	others shard.OtherShards
 	// bypassed is the argument of the last Bypass.
 	bypassed map[uint64]layout.Reason
 	// stopped sums the counters of the replicas that were stopped.
@@ -127,7 +126,7 @@ func (s *Set) Changes() <-chan struct{} { return *s.changed.Load() }
 func (s *Set) notify() { close(*s.changed.Swap(new(make(chan struct{})))) }
 
 // Connect tells present and future replicas how to reach other shards.
-func (s *Set) Connect(others contract.OtherShards) {
+func (s *Set) Connect(others shard.OtherShards) {
 	s.mu.lock()
 	defer s.mu.unlock()
 	s.others = others

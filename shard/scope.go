@@ -1,7 +1,8 @@
-package contract
+package shard
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -20,6 +21,16 @@ type Scope struct {
 	Restricted bool
 	Writable   keys.Set
 }
+
+// AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
+// that a leader serves without a log entry; a write has the epoch in its Guard.
+type AuthEpoch uint64
+
+// AnyEpoch passes every auth epoch barrier. It stands for a caller of an earlier version, which sends no epoch.
+const AnyEpoch AuthEpoch = math.MaxUint64
+
+// NoLease is the lease ID of a key without a lease. No lease has it.
+const NoLease int64 = 0
 
 // hedgeDelay is how long an ordinary barrier runs alone. It is the cheaper one, because it decodes no entries.
 const hedgeDelay = 25 * time.Millisecond

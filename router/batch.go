@@ -1,4 +1,4 @@
-package contract
+package router
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 )
 
-// Writer changes keys.
+// Writer changes keys: the router itself, or a layer above it.
 type Writer interface {
 	// Write gives each write of a batch its outcome.
 	Write(ctx context.Context, b Batch)
@@ -90,7 +90,7 @@ const (
 )
 
 // Error names the reason.
-func (e DeclinedError) Error() string { return "contract: a group declined the write: " + string(e) }
+func (e DeclinedError) Error() string { return "router: a group declined the write: " + string(e) }
 
 // WriteOne makes a single write, whose result has the type R.
 func WriteOne[R any](ctx context.Context, to Writer, request proto.Message, quota Quota) (R, error) {

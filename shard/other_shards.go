@@ -1,22 +1,13 @@
-package contract
+package shard
 
 import (
 	"context"
-	"math"
-	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/revset"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
-
-// AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
-// that a leader serves without a log entry; a write has the epoch in its shard.Guard.
-type AuthEpoch uint64
-
-// AnyEpoch passes every auth epoch barrier. It stands for a caller of an earlier version, which sends no epoch.
-const AnyEpoch AuthEpoch = math.MaxUint64
 
 // OtherShards is how a data shard reaches the others. Calls go to the shard's leader, and are retried while they
 // certainly were not applied.
@@ -59,7 +50,7 @@ type SharedLeases interface {
 type IdleLeases interface {
 	// Successors returns the active descendants of a shard that is known to be retired, and otherwise nil.
 	Successors(shardID uint64) []uint64
-	// ReleaseLeases calls shard.Data.ReleaseLeases at the leader of exactly that shard.
+	// ReleaseLeases calls Data.ReleaseLeases at the leader of exactly that shard.
 	ReleaseLeases(ctx context.Context, shardID uint64, refs []lease.Ref) (released []lease.Ref, err error)
 }
 
@@ -71,25 +62,4 @@ type Transactions interface {
 	Settled(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
 	// Open reports whether a transaction's coordinator is still running it.
 	Open(ctx context.Context, id commit.ID) bool
-}
-
-// Observer measures a data shard's replica. Its methods are called concurrently and with locks held, so they must
-// not block or call the shard. shard.Observer describes those that are not in KeyObserver.
-type Observer interface {
-	KeyObserver
-	Applied(operation string, rejected bool, took time.Duration)
-	LeaseGranted(ttl int64)
-	LeasesEnded(all, expired int)
-	LeaseRenewed()
-	Swept(took, longest time.Duration)
-}
-
-// KeyObserver is the part of Observer for leased keys. Its methods are called while a command applies.
-type KeyObserver interface {
-	// LeaseExpired is called before the lease's keys on this shard are detached. shared says that it
-	// is registered on other shards.
-	LeaseExpired(id int64, shared bool)
-	// KeyDetached is called when a key is deleted or moves to another lease. rev is at least the key's
-	// create revision, and below that of any later key with the same name.
-	KeyDetached(id int64, key []byte, rev int64)
 }

@@ -1,23 +1,12 @@
-package contract
+package router
 
 import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-)
 
-// Reader reads keys.
-type Reader interface {
-	Read(ctx context.Context, q Query) (*pb.RangeResponse, error)
-	// LeaseRenewAhead renews a lease, without a read barrier of the shard of key. proved returns nil until that
-	// shard has applied a later proposal, and then reads InShard. A ttl of 0 means that the caller must renew as usual.
-	LeaseRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error)
-	// LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its
-	// keys.DelayLease.
-	LeaseNear(key []byte) int64
-	// Divided reports whether the keys of a range lie on several shards.
-	Divided(key, end []byte) bool
-}
+	"github.com/latchkey-db/latchkey/shard"
+)
 
 // RangeFunc serves a range request.
 type RangeFunc = func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
@@ -28,13 +17,10 @@ type Query struct {
 	Consistency Consistency
 	Filter      Filter
 	// Scope limits the read barrier of InShard. It may be nil.
-	Scope *Scope
+	Scope *shard.Scope
 	// MinRevision is the oldest state that Peek accepts.
 	MinRevision int64
 }
-
-// NoLease is the lease ID of a key without a lease. No lease has it.
-const NoLease int64 = 0
 
 // Consistency says how recent the result of a query is.
 type Consistency int
