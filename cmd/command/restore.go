@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/pflag"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -130,7 +131,7 @@ func (f *restoreFlags) create(ctx context.Context, c *config.Config, from source
 	case err != nil && ctx.Err() != nil:
 		return errInterrupted
 	case errors.Is(err, syscall.ENOSPC):
-		return fmt.Errorf("%w; a restore needs up to twice the backup's size of %s in --data-dir", err, bytesOf(from.Summary().Size))
+		return fmt.Errorf("%w; a restore needs up to twice the backup's size of %s in --data-dir", err, humanize.Bytes(uint64(from.Summary().Size)))
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -288,16 +289,8 @@ func describeReshard(r *latchkeyv1.Reshard) string {
 	return line
 }
 
-func byteSize(bytes int64) string {
-	if bytes < 1<<10 {
-		return fmt.Sprintf("%d B", bytes)
-	}
-	size, units := float64(bytes)/(1<<10), "KMGT"
-	for ; size >= 1<<10 && len(units) > 1; units = units[1:] {
-		size /= 1 << 10
-	}
-	return fmt.Sprintf("%.1f %ciB", size, units[0])
-}
+// byteSize formats a size in binary units.
+func byteSize(bytes int64) string { return humanize.IBytes(uint64(max(bytes, 0))) }
 
 func (sh *sharder) print(list *latchkeyv1.ListShardsResponse) error {
 	if sh.json {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/internal/format/backup"
@@ -94,7 +95,7 @@ func (p *printer) summaryOf(b backup.Summary, quotas []quota.Quota, format outpu
 	}
 	switch format {
 	case "simple":
-		p.row(fmt.Sprintf("%x, %d, %d, %s, %s", b.Hash, b.Revision, b.Keys, bytesOf(b.Size), b.Version))
+		p.row(fmt.Sprintf("%x, %d, %d, %s, %s", b.Hash, b.Revision, b.Keys, humanize.Bytes(uint64(b.Size)), b.Version))
 		return
 	case "fields":
 		for _, field := range [][2]any{{"Hash", b.Hash}, {"Revision", b.Revision}, {"Keys", b.Keys}, {"Size", b.Size}, {"Version", b.Version}} {
@@ -103,7 +104,7 @@ func (p *printer) summaryOf(b backup.Summary, quotas []quota.Quota, format outpu
 		return
 	}
 	p.columns("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION", "LEASES", "USERS", "ROLES")
-	p.row(fmt.Sprintf("%x", b.Hash), b.Revision, b.Keys, bytesOf(b.Size), b.Version, b.Leases, b.Users, b.Roles)
+	p.row(fmt.Sprintf("%x", b.Hash), b.Revision, b.Keys, humanize.Bytes(uint64(b.Size)), b.Version, b.Leases, b.Users, b.Roles)
 	if b.Bump > 0 {
 		p.row(fmt.Sprintf("recovered from data directories: a restore bumps the revision by at least %d and marks earlier revisions as compacted", b.Bump))
 	}
@@ -114,16 +115,4 @@ func (p *printer) summaryOf(b backup.Summary, quotas []quota.Quota, format outpu
 	for _, q := range quotas {
 		p.quota(q)
 	}
-}
-
-// bytesOf is a number of bytes as people read it.
-func bytesOf(n int64) string {
-	if n < 1000 {
-		return fmt.Sprint(n, " B")
-	}
-	size, units := float64(n)/1000, "kMGT"
-	for size >= 1000 && len(units) > 1 {
-		size, units = size/1000, units[1:]
-	}
-	return fmt.Sprintf("%.1f %cB", size, units[0])
 }

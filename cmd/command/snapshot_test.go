@@ -136,7 +136,7 @@ func TestSnapshotStatus(t *testing.T) {
 		{"cut", whole[:300], nil, 1, "^$", "/backup: the backup is truncated: .*; use another copy or take a new backup"},
 		{"damaged", damaged, nil, 1, "^$", "/backup: the backup is damaged: .*take a new backup"},
 		{"another file", []byte("so it goes"), nil, 1, "^$", "neither a Latchkey backup nor an etcd snapshot"},
-		{"of etcd", snapshot, nil, 0, `^HASH .*\n3ac765e +116 +50 +73.7 kB +etcd 3.6.0 +2 +3 +1\n$`, "^$"},
+		{"of etcd", snapshot, nil, 0, `^HASH .*\n3ac765e +116 +50 +74 kB +etcd 3.6.0 +2 +3 +1\n$`, "^$"},
 		{"of etcd, JSON", snapshot, []string{"--json"}, 0, `^{"hash":61634142,"revision":116,"totalKey":50,"totalSize":73728,"version":"etcd 3.6.0","leases":2,"users":3,"roles":1}\n$`, "^$"},
 		{"of etcd, cut", snapshot[:9000], nil, 1, "^$", "/backup: the backup is truncated: .*--skip-hash-check"},
 		{"copied from etcd", snapshot[:len(snapshot)-sha256.Size], []string{"--skip-hash-check"}, 0, "^HASH", "^$"},

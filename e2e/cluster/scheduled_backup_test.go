@@ -90,7 +90,7 @@ func TestScheduledBackupsToS3(t *testing.T) {
 			c.must(err)
 		}
 	}
-	c.awaitOutput(` 18 +18.9 MB.*Shards: +2.*factor: +1.*7m0s.*"tenant/"`, "snapshot", "status", url)
+	c.awaitOutput(` 18 +19 MB.*Shards: +2.*factor: +1.*7m0s.*"tenant/"`, "snapshot", "status", url)
 	for _, n := range c.Nodes {
 		c.must(n.Lose())
 	}

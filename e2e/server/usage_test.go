@@ -48,7 +48,7 @@ func TestUsageNamesWhoFilledTheStore(t *testing.T) {
 	must(app.Delete(a.Bound(), "jobs/status/1"))
 
 	const root = "--user=root:secret"
-	a.run(0, `KEYS\n"bystander/" +500.1 KiB +1\n\nHistory\n.*\n"jobs/" .*MiB.*\n"locks/" .* 200\n\n.*\n.*\n"jobs/" (?s:.*)USER.*\n"app" .*MiB`, "usage", root)
+	a.run(0, `KEYS\n"bystander/" +500 KiB +1\n\nHistory\n.*\n"jobs/" .*MiB.*\n"locks/" .* 200\n\n.*\n.*\n"jobs/" (?s:.*)USER.*\n"app" .*MiB`, "usage", root)
 	a.run(0, `VERSIONS\n"jobs/status/" (?s:.*)USER.*\n"app" .*\n\n$`, "usage", "jobs/", root)
 	a.run(0, `^Writes.*\n.*\n"locks/" .* 2\d\d\n\(others\)`, "usage", "--by-count", "--writes-only", "--limit=1", root)
 	a.run(0, `"users":{"rows":\[{"name":"app","name_base64":"YXBw","count":2\d\d,.*"warnings":\[\]`, "usage", "locks/", "--json", root)
