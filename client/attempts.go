@@ -99,7 +99,7 @@ func enqueue[T any](
 
 // retryTimer schedules the retries of enqueue.
 type retryTimer struct {
-	backoff hedge.Backoff
+	backoff timing.Backoff
 	// mayBeQueued is set after any error other than a refusal.
 	mayBeQueued bool
 	// due is nil unless the request is backing off. It fires at dueAt, and the retry may wait for a stream until sendBy.
@@ -115,7 +115,7 @@ func (r *retryTimer) schedule(err error) {
 	}
 	now := time.Now()
 	if r.due == nil {
-		r.dueAt = now.Add(r.backoff.After(err))
+		r.dueAt = now.Add(hedge.RetryPause(&r.backoff, err))
 		r.sendBy = r.dueAt.Add(maxQueuedPause)
 	}
 	limit := now.Add(maxQueuedPause)

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -68,7 +69,7 @@ func (c *Client) onDelete(ctx context.Context, key string, rev int64, deleted fu
 func (c *Client) onEvent(ctx context.Context, key string, rev int64, notify func(), opts ...clientv3.OpOption) {
 	// Session.Close does not wait for this goroutine, because clientv3 closes the channel asynchronously.
 	go func() {
-		var backoff hedge.Backoff
+		var backoff timing.Backoff
 		for {
 			var err error
 			for resp := range c.watcher(key).Watch(ctx, key, append(opts, clientv3.WithRev(rev+1))...) {
@@ -78,7 +79,7 @@ func (c *Client) onEvent(ctx context.Context, key string, rev int64, notify func
 				}
 				rev, err = max(rev, resp.CompactRevision-1), resp.Err()
 			}
-			if sleep(ctx, max(pollInterval, backoff.After(err))) != nil {
+			if sleep(ctx, max(pollInterval, hedge.RetryPause(&backoff, err))) != nil {
 				return
 			}
 		}

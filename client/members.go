@@ -50,7 +50,7 @@ type member struct {
 	link *link
 	// trusted is set by a successful probe and cleared by suspect.
 	trusted, probing bool
-	pause            time.Duration
+	backoff          timing.Backoff
 	nextProbe        time.Time
 }
 
@@ -99,7 +99,7 @@ func (ms *members) usable(id uint64) *link {
 	}
 	m := ms.byID[id]
 	if m == nil {
-		m = &member{id: id}
+		m = &member{id: id, backoff: timing.Backoff{First: minProbePause, Max: maxProbePause}}
 		ms.byID[id] = m
 	}
 	if m.trusted && m.link.conn.GetState() == connectivity.Ready {
@@ -144,13 +144,13 @@ func (ms *members) probe(m *member, old *link) {
 	case ms.byID[m.id] != m:
 		found.close()
 	case found == nil:
-		m.pause = timing.Backoff(m.pause, minProbePause, maxProbePause)
-		m.nextProbe = time.Now().Add(hedge.Jitter(m.pause))
+		m.nextProbe = time.Now().Add(hedge.Jitter(m.backoff.Next()))
 	default:
 		if found != old {
 			old.close()
 		}
-		m.link, m.pause = found, 0
+		m.link = found
+		m.backoff.Reset()
 	}
 }
 

@@ -50,7 +50,7 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 			if _, err := first.result(); err == nil {
 				return nil
 			} else if hedge.Overloaded(err) {
-				pause = new(hedge.Backoff).After(err)
+				pause = hedge.RetryPause(new(timing.Backoff), err)
 			}
 		}
 	}

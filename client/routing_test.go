@@ -209,7 +209,7 @@ func TestRoutingIgnoresAnotherCluster(t *testing.T) {
 		c.routes.members.mu.Lock()
 		defer c.routes.members.mu.Unlock()
 		for _, m := range c.routes.members.byID {
-			if m.pause > minProbePause {
+			if m.backoff.Last() > minProbePause {
 				return true
 			}
 		}

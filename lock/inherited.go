@@ -25,7 +25,8 @@ func (s *Service) inherited(p Place) bool { return p.Token < s.store.TokenFloor(
 
 // passInherited returns nil when the entry that the ticket has found is not inherited, or is gone.
 func (t *ticket) passInherited(ctx context.Context) error {
-	for pause := minInheritedPause; t.found != nil && t.s.inherited(t.found.Place); {
+	backoff := timing.Backoff{First: minInheritedPause, Max: maxInheritedPause}
+	for t.found != nil && t.s.inherited(t.found.Place) {
 		if err := t.mayJoin(); err != nil {
 			return err
 		}
@@ -48,10 +49,10 @@ func (t *ticket) passInherited(ctx context.Context) error {
 			if t.r.Waiting != nil {
 				t.r.Waiting(t.key)
 			}
-			if !timing.Sleep(ctx, min(pause, time.Until(t.deadline))) {
+			if !timing.Sleep(ctx, min(backoff.Next(), time.Until(t.deadline))) {
 				return ctx.Err()
 			}
-			pause, err = timing.Backoff(pause, minInheritedPause, maxInheritedPause), context.Cause(t.s.life.Context())
+			err = context.Cause(t.s.life.Context())
 		}
 		if err != nil {
 			return err

@@ -22,7 +22,8 @@ const (
 // certainly had no effect.
 func (r *Router) reroute(ctx context.Context, attempt func(*routing) error) error {
 	var refused time.Time
-	for pause := firstReroutePause; ; {
+	backoff := timing.Backoff{First: firstReroutePause, Max: maxReroutePause}
+	for {
 		rt := r.routes()
 		err := attempt(rt)
 		switch {
@@ -35,9 +36,8 @@ func (r *Router) reroute(ctx context.Context, attempt func(*routing) error) erro
 		}
 		select {
 		case <-rt.layout.Current.Done():
-			pause = firstReroutePause
-		case <-time.After(pause):
-			pause = timing.Backoff(pause, firstReroutePause, maxReroutePause)
+			backoff.Reset()
+		case <-time.After(backoff.Next()):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-r.running.Context().Done():

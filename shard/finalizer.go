@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -20,7 +21,7 @@ const (
 	tombstoneTicks = 50
 )
 
-func endBackoff() backoff { return backoff{first: endRetryPause, limit: maxEndRetryPause} }
+func endBackoff() timing.Backoff { return timing.Backoff{First: endRetryPause, Max: maxEndRetryPause} }
 
 // finalizer deletes the keys that ending leases have on other shards. It runs on the owning shard's leader. An intact
 // lease ends in one cross-shard transaction. If atomic ends were not enabled when the lease began to end, each shard

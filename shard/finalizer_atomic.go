@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/lease"
 )
 
@@ -23,7 +24,7 @@ type atomicLane struct {
 // failure may affect only that lease's keys.
 type atomicEnd struct {
 	ref   lease.Ref
-	retry backoff
+	retry timing.Backoff
 }
 
 // addAtomicLocked queues an intact lease. f.mu must be held.
@@ -67,7 +68,7 @@ func (f *finalizer) runAtomic(t *finalizerTerm, l *atomicLane) {
 					slog.Any("shards", f.d.leases.Registered(end.ref.ID)), slog.Any("error", err))
 			}
 			// Pause before the lease returns to its lane. Otherwise each tick would start another worker for it.
-			end.retry.pause(t.ctx, began)
+			pauseAfter(t.ctx, &end.retry, began)
 		}
 		f.recordAtomic(t, l, end, err)
 	}

@@ -20,7 +20,7 @@ type outboxConfig[ID comparable, M any] struct {
 	// send has a shard apply a batch. It must be idempotent, and is called only after Data.Connect.
 	send func(ctx context.Context, shardID uint64, batch []M) error
 	// retry paces the retries of a failed send, and warn logs the failure.
-	retry backoff
+	retry timing.Backoff
 	warn  func(shardID uint64, err error)
 	// forget returns the command that deletes up to maxForget records.
 	forget    func(ids []ID) raft.Proposal
@@ -140,22 +140,14 @@ func (o *outbox[ID, M]) drain(shardID uint64, l *outboxLane[M]) {
 		if deservesWarning(o.ctx, err) {
 			o.cfg.warn(shardID, err)
 		}
-		retry.pause(o.ctx, began)
+		pauseAfter(o.ctx, &retry, began)
 	}
 }
 
-// backoff paces the retries of one call. The interval between the starts of two attempts doubles from first to limit.
-type backoff struct {
-	first, limit time.Duration
-	// interval is the latest interval, or 0 before the first failure.
-	interval time.Duration
-}
-
-// pause waits after a failed attempt that started at began, or until ctx ends. It waits for at least b.first. An attempt
-// that has timed out waits no longer than that, because it has already used up its interval.
-func (b *backoff) pause(ctx context.Context, began time.Time) {
-	b.interval = timing.Backoff(b.interval, b.first, b.limit)
-	timing.Sleep(ctx, max(b.first, b.interval-time.Since(began)))
+// pauseAfter waits after a failed attempt that started at began, or until ctx ends. The backoff sets the interval between the
+// starts of two attempts, but the pause is at least b.First. An attempt that has timed out has used up its interval.
+func pauseAfter(ctx context.Context, b *timing.Backoff, began time.Time) {
+	timing.Sleep(ctx, max(b.First, b.Next()-time.Since(began)))
 }
 
 // deservesWarning reports whether a call to another shard failed for a reason other than a leader change or a shutdown.

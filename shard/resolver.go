@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard/commit"
@@ -51,7 +52,7 @@ func (r *resolver) newTerm(ctx context.Context) *resolverTerm {
 		send: func(ctx context.Context, shardID uint64, list []commit.Finish) error {
 			return (*r.d.others.Load()).Finish(ctx, shardID, list)
 		},
-		retry: backoff{first: finishRetryPause, limit: finishRetryPause},
+		retry: timing.Backoff{First: finishRetryPause, Max: finishRetryPause},
 		warn: func(shardID uint64, err error) {
 			r.d.log.Warn("cannot finish committed transactions; retrying", slog.Uint64("at", shardID), slog.Any("error", err))
 		},

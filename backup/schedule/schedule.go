@@ -90,7 +90,8 @@ func (s *Scheduler) Failures() uint64 { return s.failures.Load() }
 
 func (s *Scheduler) run(ctx context.Context) {
 	defer close(s.done)
-	next, retry, least := time.Now(), firstRetry, int64(0)
+	next, least := time.Now(), int64(0)
+	backoff := timing.Backoff{First: firstRetry, Max: lastRetry}
 	periodic.Run(ctx, tick, func() {
 		began := time.Now()
 		if rev := s.c.MinRevision(); rev != least {
@@ -101,11 +102,11 @@ func (s *Scheduler) run(ctx context.Context) {
 		}
 		wait, err := s.round(ctx)
 		if err != nil && ctx.Err() == nil {
-			wait, retry = min(retry, s.c.Interval), timing.Backoff(retry, firstRetry, lastRetry)
+			wait = min(backoff.Next(), s.c.Interval)
 			s.failures.Add(1)
 			s.c.Log.Error("the scheduled backup failed; retrying", slog.Any("error", err))
 		} else {
-			retry = firstRetry
+			backoff.Reset()
 		}
 		// A backup holds back physical compaction, so it runs at most half of the time.
 		next = began.Add(max(wait, 2*time.Since(began)))

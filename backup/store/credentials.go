@@ -221,7 +221,8 @@ func (p *provider) RetrieveWithCredContext(cc *credentials.CredContext) (credent
 // fetchWithRetries retries a failed request unless it was denied. That includes status 400, with which STS reports
 // throttling and an unreachable identity provider. It observes the transport, because minio-go's errors lack the status.
 func (p *provider) fetchWithRetries(ctx context.Context) (credentials.Value, error) {
-	for attempt, pause := 1, firstPause; ; attempt, pause = attempt+1, timing.Backoff(pause, firstPause, lastPause) {
+	backoff := timing.Backoff{First: firstPause, Max: lastPause}
+	for attempt := 1; ; attempt++ {
 		transient := false
 		client := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 			resp, err := p.transport.RoundTrip(r)
@@ -229,7 +230,7 @@ func (p *provider) fetchWithRetries(ctx context.Context) (credentials.Value, err
 			return resp, err
 		})}
 		value, err := p.fetch(&credentials.CredContext{Client: client, Context: ctx})
-		if err == nil || !transient || attempt == credentialsAttempts || !timing.Sleep(ctx, pause) {
+		if err == nil || !transient || attempt == credentialsAttempts || !timing.Sleep(ctx, backoff.Next()) {
 			return value, err
 		}
 	}

@@ -51,13 +51,14 @@ func (b *bucket) Get(ctx context.Context, name string) (io.ReadCloser, int64, er
 // retry repeats try for up to giveUpAfter while its error is transient.
 func retry(ctx context.Context, try func() error, transient func(error) bool) error {
 	began := time.Now()
-	for pause := firstPause; ; pause = timing.Backoff(pause, firstPause, lastPause) {
+	backoff := timing.Backoff{First: firstPause, Max: lastPause}
+	for {
 		switch err := try(); {
 		case err == nil || !transient(err):
 			return err
 		case time.Since(began) >= giveUpAfter:
 			return fmt.Errorf("%w: %w", errTimeout, err)
-		case !timing.Sleep(ctx, pause):
+		case !timing.Sleep(ctx, backoff.Next()):
 			return context.Cause(ctx)
 		}
 	}

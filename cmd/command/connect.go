@@ -94,13 +94,13 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	var backoff hedge.Backoff
+	var backoff timing.Backoff
 	for {
 		etcd, err := dial(ctx, config)
 		if !hedge.Transient(err) {
 			return etcd, err
 		}
-		if !timing.Sleep(ctx, backoff.After(err)) {
+		if !timing.Sleep(ctx, hedge.RetryPause(&backoff, err)) {
 			return nil, context.Cause(ctx)
 		}
 	}

@@ -20,7 +20,7 @@ const watchKeepAlive = 10 * time.Second
 // revision that it received. It gives up on an unreachable cluster only before the first response.
 func (in *inspector) watch(ctx context.Context, args []string) error {
 	name, began, started := args[0], time.Now(), false
-	var backoff hedge.Backoff
+	var backoff timing.Backoff
 	for {
 		err := in.follow(ctx, name, func(resp *latchkeyv1.WatchResponse) error {
 			if !started {
@@ -36,7 +36,7 @@ func (in *inspector) watch(ctx context.Context, args []string) error {
 		if ctx.Err() == nil && (!retry || !started && time.Since(began) >= in.commandTimeout) {
 			return err
 		}
-		if !timing.Sleep(ctx, backoff.After(err)) {
+		if !timing.Sleep(ctx, hedge.RetryPause(&backoff, err)) {
 			return nil
 		}
 	}

@@ -15,12 +15,12 @@ import (
 
 // acceptFrom serves the connections of a listener until that is closed.
 func (m *Mesh) acceptFrom(l net.Listener) {
-	pause := firstPause
+	backoff := timing.Backoff{First: firstPause, Max: longestPause}
 	for {
 		conn, err := l.Accept()
 		switch {
 		case err == nil:
-			pause = firstPause
+			backoff.Reset()
 			if !m.spawn(func() { m.accept(conn) }) {
 				_ = conn.Close() // the mesh is closing
 			}
@@ -29,10 +29,9 @@ func (m *Mesh) acceptFrom(l net.Listener) {
 			return
 		}
 		m.cfg.Log.Error("cannot accept peer connection", slog.String("address", l.Addr().String()), slog.String("error", err.Error()))
-		if !timing.Sleep(m.life.Context(), pause) {
+		if !timing.Sleep(m.life.Context(), backoff.Next()) {
 			return
 		}
-		pause = timing.Backoff(pause, firstPause, longestPause)
 	}
 }
 

@@ -17,7 +17,8 @@ const probeTimeouts = 6
 // keepStreams keeps a stream open from each listening wire to a reachable node, until ctx ends.
 func (m *Mesh) keepStreams(ctx context.Context, node uint64) {
 	interval := m.cfg.Timeout / beatsInTimeout
-	for backoff := firstPause; ; {
+	backoff := timing.Backoff{First: 2 * firstPause}
+	for {
 		m.mu.Lock()
 		hosts := slices.Collect(maps.Keys(m.wires))
 		m.mu.Unlock()
@@ -33,11 +34,11 @@ func (m *Mesh) keepStreams(ctx context.Context, node uint64) {
 				failed = true // the host has not started yet, or probeConnections reports the cause
 			}
 		}
-		backoff = timing.Backoff(backoff, 0, m.cfg.Timeout)
-		if !failed {
-			backoff = min(backoff, interval)
+		backoff.Max = interval
+		if failed {
+			backoff.Max = m.cfg.Timeout
 		}
-		if !timing.Sleep(ctx, backoff) {
+		if !timing.Sleep(ctx, backoff.Next()) {
 			return
 		}
 	}

@@ -20,7 +20,8 @@ const (
 // still apply if there are other voters, or if startup takes longer than an election timeout.
 func (r *Replica) leadAlone() {
 	election := r.host.electionTimeout()
-	for pause := onlyVoterPause; pause < election; pause = timing.Backoff(pause, onlyVoterPause, election) {
+	backoff := timing.Backoff{First: onlyVoterPause, Max: election}
+	for pause := backoff.Next(); pause < election; pause = backoff.Next() {
 		r.mu.Lock()
 		led, changed := r.closed || r.known.ReplicaID != 0, r.changed
 		r.mu.Unlock()

@@ -118,12 +118,13 @@ func (s *Search) Run(ctx context.Context) (admitted *datadir.Identity, err error
 }
 
 func (s *Search) repeat(ctx context.Context, p datadir.Member, attempts chan<- attempt) {
-	for pause := firstPause; ctx.Err() == nil; pause = timing.Backoff(pause, firstPause, longestPause) {
+	backoff := timing.Backoff{First: firstPause, Max: longestPause}
+	for ctx.Err() == nil {
 		select {
 		case attempts <- s.try(ctx, p):
 		case <-ctx.Done():
 		}
-		timing.Sleep(ctx, pause)
+		timing.Sleep(ctx, backoff.Next())
 	}
 }
 

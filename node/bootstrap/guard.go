@@ -162,7 +162,8 @@ func (g *Guard) Check(ctx context.Context) error {
 	defer stop()
 	sometimes := rate.Sometimes{Interval: logInterval}
 	vetoLog := rate.Sometimes{Interval: logInterval}
-	for pause := firstPause; ; pause = timing.Backoff(pause, firstPause, longestPause) {
+	backoff := timing.Backoff{First: firstPause, Max: longestPause}
+	for {
 		verdicts := g.survey(ctx)
 		if ctx.Err() != nil {
 			return g.interrupted(context.Cause(ctx), verdicts)
@@ -187,7 +188,7 @@ func (g *Guard) Check(ctx context.Context) error {
 		} else if len(vetoes) == 0 && !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
 			return g.pass(verdicts)
 		}
-		timing.Sleep(ctx, pause)
+		timing.Sleep(ctx, backoff.Next())
 	}
 }
 

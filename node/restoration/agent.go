@@ -155,17 +155,19 @@ func (a *Agent) Restore(ctx context.Context, from Source) (datadir.Identity, err
 	a.setNewest("", "it has not listed --backup-url yet")
 	listing.Go(func() { a.keepListing(ctx, from) })
 	r := &run{Agent: a, from: from}
+	backoff := timing.Backoff{First: 2 * roundPause, Max: maxRetryPause}
 	for pause := roundPause; timing.Sleep(ctx, pause); {
 		id, done, err := r.step(ctx)
 		switch {
 		case err != nil && ctx.Err() == nil:
 			a.claim(false)
-			r.selected, pause = "", timing.Backoff(pause, roundPause, maxRetryPause)
+			r.selected, pause = "", backoff.Next()
 			a.c.Log.Error("the automatic restore failed; retrying", slog.String("error", err.Error()), slog.Duration("after", pause))
 		case err == nil && done:
 			return id, nil
 		default:
 			pause = roundPause
+			backoff.Reset()
 		}
 	}
 	return datadir.Identity{}, context.Cause(ctx)

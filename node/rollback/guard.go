@@ -103,7 +103,8 @@ func (g *Guard) Run(ctx context.Context) {
 	})
 	defer overdue.Stop()
 	var known abandoned
-	for pause := minPause; ; pause = timing.Backoff(pause, minPause, maxPause) {
+	backoff := timing.Backoff{First: minPause, Max: maxPause}
+	for {
 		err := g.Check(ctx)
 		if g.finished.Load() {
 			break
@@ -111,10 +112,10 @@ func (g *Guard) Run(ctx context.Context) {
 		if err == nil {
 			// The check may be repeated for maxDoubt, and another node may have recorded a rollback.
 			g.updateAlert(ctx, g.cluster(), &known)
-		} else if ctx.Err() == nil && pause == minPause {
+		} else if ctx.Err() == nil && backoff.Last() == 0 {
 			g.c.Log.Warn("cannot check the backups for a rollback; retrying", slog.String("error", err.Error()))
 		}
-		if !timing.Sleep(ctx, pause) {
+		if !timing.Sleep(ctx, backoff.Next()) {
 			break
 		}
 	}

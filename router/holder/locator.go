@@ -76,7 +76,7 @@ type Locator struct {
 	// probing holds the nodes with a probe in flight. The last round began at probed.
 	probing map[uint64]bool
 	probed  time.Time
-	gap     time.Duration
+	gap     timing.Backoff
 	// calls counts the calls in flight; watching says that a timer looks after them.
 	calls    int
 	watching bool
@@ -94,6 +94,7 @@ type standby struct {
 func NewLocator(c LocatorConfig) *Locator {
 	return &Locator{
 		c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool), standbys: make(map[uint64]standby),
+		gap: timing.Backoff{First: firstProbeGap, Max: max(firstProbeGap, c.Election/10)},
 	}
 }
 
@@ -149,16 +150,16 @@ func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() er
 
 // probeLocked starts a round of probes if one is due, and returns the time until the next.
 func (l *Locator) probeLocked() time.Duration {
-	if wait := l.gap - time.Since(l.probed); wait > 0 {
+	if wait := l.gap.Last() - time.Since(l.probed); wait > 0 {
 		return wait
 	}
-	l.probed, l.gap = time.Now(), timing.Backoff(l.gap, firstProbeGap, max(firstProbeGap, l.c.Election/10))
+	l.probed = time.Now()
 	for _, node := range l.c.Nodes() {
 		if !l.probing[node] {
 			l.probing[node] = l.c.Go(func(ctx context.Context) { l.probe(ctx, node) }) == nil
 		}
 	}
-	return l.gap
+	return l.gap.Next()
 }
 
 func (l *Locator) probe(ctx context.Context, node uint64) {
@@ -203,7 +204,7 @@ func (l *Locator) Note(node uint64, s Status) {
 	}
 	// A follower adds a hop, so keep looking for the leader.
 	if node == s.Leader || newer {
-		l.gap = 0
+		l.gap.Reset()
 	}
 	if node != s.Leader && (newer || time.Since(l.probed) > l.c.Election/2) {
 		l.probeLocked()

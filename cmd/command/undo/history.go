@@ -108,8 +108,11 @@ func (h *history) requestProgress(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-		for pause := time.Millisecond; h.stream.Send(request) == nil && timing.Sleep(ctx, pause); {
-			pause = min(2*pause, 100*time.Millisecond)
+		backoff := timing.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
+		for h.stream.Send(request) == nil {
+			if !timing.Sleep(ctx, backoff.Next()) {
+				return
+			}
 		}
 	})
 	return func() {

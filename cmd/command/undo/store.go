@@ -62,7 +62,7 @@ var (
 // retry repeats an attempt after transient errors. It outwaits a quota's write rate. Its patience starts with the first
 // failure, because a stream can work for any time before that.
 func (s *Store) retry(ctx context.Context, attempt func() error) error {
-	var backoff hedge.Backoff
+	var backoff timing.Backoff
 	for failing := (time.Time{}); ; {
 		err := attempt()
 		if failing.IsZero() || hedge.Overloaded(err) || errors.Is(err, errResume) {
@@ -74,7 +74,7 @@ func (s *Store) retry(ctx context.Context, attempt func() error) error {
 		if time.Since(failing) >= patience*s.timeout {
 			return fmt.Errorf("%w: %w", errGaveUp, err)
 		}
-		if !timing.Sleep(ctx, backoff.After(err)) {
+		if !timing.Sleep(ctx, hedge.RetryPause(&backoff, err)) {
 			return ctx.Err()
 		}
 	}

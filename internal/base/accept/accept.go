@@ -38,7 +38,8 @@ type retrying struct {
 
 // Accept waits for the next connection.
 func (l *retrying) Accept() (net.Conn, error) {
-	for pause := firstPause; ; pause = timing.Backoff(pause, firstPause, maxPause) {
+	backoff := timing.Backoff{First: firstPause, Max: maxPause}
+	for {
 		conn, err := l.Listener.Accept()
 		if !transient(err) {
 			return conn, err
@@ -47,7 +48,7 @@ func (l *retrying) Accept() (net.Conn, error) {
 			l.log.Error("cannot accept a connection; retrying", slog.Any("address", l.Addr()), slog.Any("error", err))
 		})
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff.Next()):
 		case <-l.closed:
 			return nil, net.ErrClosed
 		}

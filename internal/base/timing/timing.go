@@ -3,6 +3,7 @@
 package timing
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -20,8 +21,31 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Backoff returns the pause that follows last: twice as long, but at least first and at most limit. A last of
-// zero starts the sequence. If first exceeds limit, the result is limit.
-func Backoff(last, first, limit time.Duration) time.Duration {
-	return min(max(2*last, first), limit)
+// Backoff is a sequence of pauses that double from First up to Max. If First exceeds Max, every pause is Max. The bounds may
+// change between two pauses. It adds no jitter, and is not safe for concurrent use.
+type Backoff struct {
+	First, Max time.Duration
+	last       time.Duration
+}
+
+// Next advances the sequence and returns its next pause.
+func (b *Backoff) Next() time.Duration {
+	b.last = min(cmp.Or(2*b.last, b.First), b.Max)
+	return b.last
+}
+
+// Last returns the latest result of Next, or 0 at the start of the sequence.
+func (b *Backoff) Last() time.Duration { return b.last }
+
+// Reset restarts the sequence.
+func (b *Backoff) Reset() { b.last = 0 }
+
+// After returns the pause after a number of consecutive failures, or 0 after none. It is for callers that count the
+// failures themselves, and does not advance the sequence.
+func (b *Backoff) After(failures int) time.Duration {
+	fresh := Backoff{First: b.First, Max: b.Max}
+	for ; failures > 0 && fresh.last < b.Max; failures-- {
+		fresh.Next()
+	}
+	return fresh.last
 }

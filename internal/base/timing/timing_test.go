@@ -34,17 +34,33 @@ func TestSleep(t *testing.T) {
 }
 
 func TestBackoff(t *testing.T) {
-	for _, tc := range []struct{ last, first, limit, want time.Duration }{
-		{0, 10, 50, 10},
-		{3, 10, 50, 10},
-		{10, 10, 50, 20},
-		{20, 10, 50, 40},
-		{40, 10, 50, 50},
-		{50, 10, 50, 50},
-		{0, 10, 5, 5},
+	for _, tc := range []struct {
+		backoff Backoff
+		want    []time.Duration
+	}{
+		{Backoff{First: 10, Max: 50}, []time.Duration{10, 20, 40, 50, 50}},
+		{Backoff{First: 10, Max: 5}, []time.Duration{5, 5}},
 	} {
-		if got := Backoff(tc.last, tc.first, tc.limit); got != tc.want {
-			t.Errorf("%+v: got %v", tc, got)
+		b := tc.backoff
+		for range 2 {
+			if b.Last() != 0 || b.After(0) != 0 {
+				t.Errorf("%+v has a pause before the first failure", b)
+			}
+			for i, want := range tc.want {
+				if got, counted := b.Next(), b.After(i+1); got != want || b.Last() != want || counted != want {
+					t.Errorf("%+v: pause %d is %v, or %v by count, want %v", b, i+1, got, counted, want)
+				}
+			}
+			b.Reset()
 		}
+	}
+}
+
+func TestBackoffFollowsItsMax(t *testing.T) {
+	b := Backoff{First: 10, Max: 4}
+	b.Next()
+	b.Max = 50
+	if got := b.Next(); got != 8 {
+		t.Errorf("the pause after 4 is %v", got)
 	}
 }

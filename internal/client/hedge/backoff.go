@@ -21,18 +21,16 @@ const (
 	firstProbePause, maxProbePause = 2 * time.Second, 8 * time.Second
 )
 
-// Backoff spaces the retries of one request. The zero value is ready to use.
-type Backoff struct{ pause time.Duration }
-
-// After returns the pause after a failed attempt, which doubles. It grows further while the errors are Overloaded,
-// and is at least the delay that the server asks for.
-func (b *Backoff) After(err error) time.Duration {
+// RetryPause advances the backoff of one request after a failed attempt, and returns the pause with its jitter. The pause
+// grows further while the errors are Overloaded, and is at least the delay that the server asks for. RetryPause sets
+// the bounds of b, so the caller can start with the zero value.
+func RetryPause(b *timing.Backoff, err error) time.Duration {
 	if !Overloaded(err) {
-		b.pause = timing.Backoff(b.pause, firstBackoff, maxBackoff/2)
-		return Jitter(b.pause)
+		b.First, b.Max = firstBackoff, maxBackoff/2
+		return Jitter(b.Next())
 	}
-	b.pause = timing.Backoff(b.pause, firstBackoff, maxBackoff)
-	least := max(b.pause, min(retryDelay(err), maxRetryDelay))
+	b.First, b.Max = firstBackoff, maxBackoff
+	least := max(b.Next(), min(retryDelay(err), maxRetryDelay))
 	return least + rand.N(least/2)
 }
 
@@ -51,8 +49,7 @@ func retryDelay(err error) time.Duration {
 type Schedule struct {
 	mu         sync.Mutex
 	last, next time.Time
-	// pause follows the next probe.
-	pause time.Duration
+	backoff    timing.Backoff
 }
 
 // Take reports whether a probe may start now, and then counts it.
@@ -64,9 +61,9 @@ func (s *Schedule) Take() bool {
 		return false
 	}
 	if now.Sub(s.last) > memory {
-		s.pause = firstProbePause
+		s.backoff = timing.Backoff{First: firstProbePause, Max: maxProbePause}
 	}
-	s.last, s.next, s.pause = now, now.Add(Jitter(s.pause)), min(2*s.pause, maxProbePause)
+	s.last, s.next = now, now.Add(Jitter(s.backoff.Next()))
 	return true
 }
 
@@ -95,7 +92,7 @@ func (s *Schedule) hurry() { s.restart(Delay) }
 func (s *Schedule) restart(pause time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last, s.next, s.pause = time.Now(), time.Time{}, pause
+	s.last, s.next, s.backoff = time.Now(), time.Time{}, timing.Backoff{First: pause, Max: maxProbePause}
 }
 
 // Dials is the Schedule of a client's new connections. With TLS, one costs as much as dozens of calls, and it helps only

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -30,12 +31,13 @@ type pacing struct {
 	// muted holds the shards whose local replica defers a snapshot; protected by mu.
 	muted map[uint64]bool
 	// failed holds the remote replicas whose last transfer failed; protected by mu.
-	failed map[member]backoff
+	failed map[member]failedTransfer
 }
 
-type backoff struct {
-	since time.Time
-	pause time.Duration
+// failedTransfer is the latest of consecutive failures to send a snapshot.
+type failedTransfer struct {
+	at      time.Time
+	backoff timing.Backoff
 }
 
 // Mute sets whether a shard's heartbeat responses and rejections are dropped. A leader sends no
@@ -77,9 +79,11 @@ func (p *pacing) sent(to member, err error) {
 		return
 	}
 	if p.failed == nil {
-		p.failed = make(map[member]backoff)
+		p.failed = make(map[member]failedTransfer)
 	}
-	p.failed[to] = backoff{time.Now(), timing.Backoff(p.failed[to].pause, firstResendPause, maxResendPause)}
+	backoff := cmp.Or(p.failed[to].backoff, timing.Backoff{First: firstResendPause, Max: maxResendPause})
+	backoff.Next()
+	p.failed[to] = failedTransfer{at: time.Now(), backoff: backoff}
 }
 
 // SnapshotBacksOff reports whether a transfer to a remote replica has failed too recently for another.
@@ -87,6 +91,6 @@ func (t *Transport) SnapshotBacksOff(shardID, raftID uint64) bool {
 	p := &t.pacing
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b, ok := p.failed[member{shardID, raftID}]
-	return ok && time.Since(b.since) < b.pause
+	f, ok := p.failed[member{shardID, raftID}]
+	return ok && time.Since(f.at) < f.backoff.Last()
 }

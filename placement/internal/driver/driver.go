@@ -157,7 +157,7 @@ func (d *Driver) startReshard(ctx context.Context, step planner.Step, log *slog.
 		defer d.mu.Unlock()
 		d.memory.reshardReason = ""
 		if err == nil {
-			d.memory.reshards = backoff{}
+			d.memory.reshards = failureStreak{}
 		} else {
 			d.memory.reshards.fail()
 		}

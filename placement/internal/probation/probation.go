@@ -1,7 +1,11 @@
 // Package probation provides the waiting period that keeps a flapping node from regaining a role at once.
 package probation
 
-import "time"
+import (
+	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/timing"
+)
 
 // Terms set the lengths of a probation.
 type Terms struct {
@@ -48,9 +52,6 @@ func (p *Probation) length(t Terms) time.Duration {
 	if p.failures == 0 {
 		return t.Initial
 	}
-	length := t.First
-	for i := 1; i < p.failures && length < t.Max; i++ {
-		length *= 2
-	}
-	return min(length, t.Max)
+	backoff := timing.Backoff{First: t.First, Max: t.Max}
+	return backoff.After(p.failures)
 }
