@@ -129,8 +129,8 @@ func TestSnapshotStatus(t *testing.T) {
 		code     int
 		out, err string
 	}{
-		{"table", whole, nil, 0, `(?s)^HASH +REVISION +TOTAL KEYS +TOTAL SIZE +VERSION +LEASES +USERS +ROLES\n[0-9a-f]{1,8} +7 +2 +544 B +1 +1 +2 +1\n$`, "^$"},
-		{"JSON", whole, []string{"--json"}, 0, `^{"hash":[0-9]+,"revision":7,"totalKey":2,"totalSize":544,"version":"1","leases":1,"users":2,"roles":1}\n$`, "^$"},
+		{"table", whole, nil, 0, `(?s)^HASH +REVISION +TOTAL KEYS +TOTAL SIZE +VERSION +LEASES +USERS +ROLES\n[0-9a-f]{1,8} +7 +2 +544 B +2 +1 +2 +1\n$`, "^$"},
+		{"JSON", whole, []string{"--json"}, 0, `^{"hash":[0-9]+,"revision":7,"totalKey":2,"totalSize":544,"version":"2","leases":1,"users":2,"roles":1}\n$`, "^$"},
 		{"recovered", savedWith(t, 1000), nil, 0, `(?s)^HASH .*\n[0-9a-f]{1,8} +7 +2 .*\nrecovered from data directories: .* by at least 1000.*\n$`, "^$"},
 		{"recovered, JSON", savedWith(t, 1000), []string{"--json"}, 0, `"roles":1,"bumpRevision":1000}\n$`, "^$"},
 		{"cut", whole[:300], nil, 1, "^$", "/backup: the backup is truncated: .*; use another copy or take a new backup"},
@@ -142,7 +142,7 @@ func TestSnapshotStatus(t *testing.T) {
 		{"copied from etcd", snapshot[:len(snapshot)-sha256.Size], []string{"--skip-hash-check"}, 0, "^HASH", "^$"},
 		{"-w table", whole, []string{"-w", "table"}, 0, "^HASH", "^$"},
 		{"-w json", whole, []string{"--write-out=json"}, 0, `^{"hash"`, "^$"},
-		{"-w simple", whole, []string{"-w", "simple"}, 0, "^[0-9a-f]+, 7, 2, 544 B, 1\n$", "^$"},
+		{"-w simple", whole, []string{"-w", "simple"}, 0, "^[0-9a-f]+, 7, 2, 544 B, 2\n$", "^$"},
 		{"-w fields", whole, []string{"-w", "fields"}, 0, `\n"Revision" : 7\n`, "^$"},
 		{"unknown format", whole, []string{"-w", "xml"}, 2, "^$", "must be table"},
 		{"two files", whole, []string{"other"}, 2, "^$", "see --help"},
