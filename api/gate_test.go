@@ -20,6 +20,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/auth/logins"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
@@ -129,7 +130,7 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 		{"denied", unsigned, []error{auth.ErrPermissionDenied}, 1, codes.PermissionDenied},
 		{"outdated for ever", unsigned, []error{router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, nil}, 4, codes.InvalidArgument},
 	} {
-		g := n.config(t, func(c *setup) { c.Tokens = fixedTokens{Simple: n.tokens, id: tc.id} }).Keyspace.Gate
+		g := n.config(t, func(c *setup) { c.Tokens = fixedTokens{id: tc.id} }).Keyspace.Gate
 		n.set(func() { n.users = &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}} })
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", "x"))
 		calls := 0
@@ -151,7 +152,7 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 
 // fixedTokens accepts every token.
 type fixedTokens struct {
-	*auth.Simple
+	auth.Simple
 	id auth.Identity
 }
 
@@ -278,7 +279,7 @@ func TestTokenOfALoginAtAnotherNode(t *testing.T) {
 	n.users, n.confirming = behind, func() {
 		barriers++
 		n.users = newest
-		n.tokens.Begin(token, "u")
+		n.tokens.Add(logins.Record{Number: newest.Logins, User: "u", Digest: logins.Digest("letters")})
 	}
 	g := n.config(t).Keyspace.Gate
 	identify := func(token string) (auth.Identity, error) {

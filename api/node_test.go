@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/auth/logins"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/lease"
@@ -70,7 +71,7 @@ type node struct {
 	backup []byte
 	// users are the users and roles, and tokens theirs.
 	users  *auth.State
-	tokens *auth.Simple
+	tokens *logins.Table
 	// changed, if set, sees every change of users, and loggingIn runs before a login.
 	changed   func(*pb.InternalRaftRequest)
 	loggingIn func()
@@ -99,7 +100,9 @@ func newNode(tb testing.TB) *node {
 	check(tb, err)
 	table, err := lease.Open(db, []byte("r"))
 	check(tb, err)
-	n := &node{store: store, table: table, db: db, held: make(map[int64]chan struct{}), users: auth.New(), tokens: auth.NewSimple(0)}
+	n := &node{store: store, table: table, db: db, held: make(map[int64]chan struct{}), users: auth.New(), tokens: new(logins.Table)}
+	n.tokens.Load(nil)
+	n.tokens.Open(auth.DefaultTokenTTL)
 	n.leader.Store(testMember)
 	n.members = []*pb.Member{{ID: testMember, Name: "one", PeerURLs: []string{"http://127.0.0.1:2380"}}}
 	return n
@@ -377,10 +380,10 @@ func (n *node) ChangeUsers(_ context.Context, r *pb.InternalRaftRequest) error {
 	next, effect, err := n.users.Apply(r)
 	n.users = next
 	if effect.Ended != "" {
-		n.tokens.End(effect.Ended)
+		n.tokens.DeleteUser(effect.Ended)
 	}
 	if effect.EndAll {
-		n.tokens.EndAll()
+		n.tokens.DeleteAll()
 	}
 	return err
 }
@@ -393,7 +396,7 @@ func (n *node) Login(_ context.Context, user, prefix string) (token string, err 
 	defer n.mu.Unlock()
 	n.users, token, err = n.users.Login(user, prefix)
 	if err == nil {
-		n.tokens.Begin(token, user)
+		n.tokens.Add(logins.Record{Number: n.users.Logins, User: user, Digest: logins.Digest(prefix)})
 	}
 	return token, err
 }

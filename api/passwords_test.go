@@ -15,31 +15,31 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// logins verifies the passwords of one user, with one hash at a time.
-type logins struct {
+// runLogins verifies the passwords of one user, with one hash at a time.
+type loginTest struct {
 	passwordWork
 
 	t     *testing.T
 	users *auth.State
 }
 
-func withLogins(t *testing.T, test func(*logins)) {
+func withLogins(t *testing.T, test func(*loginTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		l := &logins{passwordWork: passwordWork{cpu: budget.NewSet(budget.Limits{CPU: 1}).CPU}, t: t}
+		l := &loginTest{passwordWork: passwordWork{cpu: budget.NewSet(budget.Limits{CPU: 1}).CPU}, t: t}
 		l.setPassword("right")
 		test(l)
 	})
 }
 
-func (l *logins) setPassword(password string) {
+func (l *loginTest) setPassword(password string) {
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 	check(l.t, err)
 	l.users = &auth.State{Users: map[string]*auth.User{"u": {Name: "u", Hash: hash}}}
 	l.users.Enabled, l.users.Revision = true, 7
 }
 
-func (l *logins) want(password string, want error) {
+func (l *loginTest) want(password string, want error) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), time.Minute)
 	defer cancel()
@@ -49,14 +49,14 @@ func (l *logins) want(password string, want error) {
 	}
 }
 
-func (l *logins) occupyCPU() (release func()) {
+func (l *loginTest) occupyCPU() (release func()) {
 	turn, err := l.cpu.Acquire(l.t.Context(), 1)
 	check(l.t, err)
 	return turn.Release
 }
 
 func TestQueuedLoginsShareAHash(t *testing.T) {
-	withLogins(t, func(l *logins) {
+	withLogins(t, func(l *loginTest) {
 		release := l.occupyCPU()
 		var fleet sync.WaitGroup
 		for range 100 {
@@ -73,7 +73,7 @@ func TestQueuedLoginsShareAHash(t *testing.T) {
 }
 
 func TestVerifiedPasswordEndsWithItsHash(t *testing.T) {
-	withLogins(t, func(l *logins) {
+	withLogins(t, func(l *loginTest) {
 		l.want("right", nil)
 		l.users.Revision++
 		l.want("right", nil)
@@ -90,7 +90,7 @@ func TestVerifiedPasswordEndsWithItsHash(t *testing.T) {
 }
 
 func TestCacheGivesNoFreeGuesses(t *testing.T) {
-	withLogins(t, func(l *logins) {
+	withLogins(t, func(l *loginTest) {
 		for range 2 {
 			l.want("right", nil)
 			release := l.occupyCPU()

@@ -10,7 +10,7 @@ func TestDescriptionErrorsShowNoSecret(t *testing.T) {
 		"hunter2", "jwt,hunter2", "jwt,priv-key=hunter2==", "jwt,hunter2=,hunter2=", "jwt,ttl=hunter2",
 		"jwt,sign-method=hunter2", "jwt,sign-method=HS256,priv-key=hunter2",
 	} {
-		if _, _, err := NewTokens(bad, 0); err == nil || strings.Contains(err.Error(), "hunter2") {
+		if _, _, err := NewTokens(bad); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}

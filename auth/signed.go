@@ -27,8 +27,6 @@ const (
 // signed issues JSON web tokens. Each contains its user, the auth revision at which it was issued,
 // and its expiry time. They survive restarts.
 type signed struct {
-	none
-
 	method jwt.SigningMethod
 	// sign is the signing key, or nil if this node only verifies tokens. verify is the verification
 	// key.

@@ -4,21 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 )
-
-// Sessions hears of what the log says about simple tokens, in the log's order. An end may
-// be told more than once: the first time before the state that it follows from is
-// published.
-type Sessions interface {
-	// Begin makes a token a user's. The state that it follows from has been published.
-	Begin(token, user string)
-	// End voids the tokens of a user.
-	End(user string)
-	// EndAll voids all tokens. That is also told where the log was passed over, since some
-	// may have ended there.
-	EndAll()
-}
 
 // Login replicates a token whose secret is prefix, so that all nodes accept it. The user's password
 // must have been verified.
@@ -26,8 +12,6 @@ type Login func(ctx context.Context, user, prefix string) (token string, err err
 
 // Tokens issues tokens and identifies their users. Its methods may be called from any goroutine.
 type Tokens interface {
-	Sessions
-
 	// Issue returns a token for a user whose password was valid at revision.
 	Issue(ctx context.Context, user string, revision uint64, login Login) (token string, err error)
 	// Identify returns the user of a valid token. The identity has the given revision, unless the
@@ -38,7 +22,7 @@ type Tokens interface {
 // NewTokens returns the token provider for a description in etcd's format: "simple", or "jwt" with
 // its options. With an empty description, no tokens are issued. Errors wrap ErrOptions. ignored
 // lists the unknown options.
-func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []string, err error) {
+func NewTokens(description string) (t Tokens, ignored []string, err error) {
 	kind, options, err := parseOptions(description)
 	if err != nil {
 		return nil, nil, err
@@ -47,7 +31,7 @@ func NewTokens(description string, ttl time.Duration) (t Tokens, ignored []strin
 	case "":
 		return none{}, nil, nil
 	case "simple":
-		return NewSimple(ttl), nil, nil
+		return Simple{}, nil, nil
 	case "jwt":
 		return newSigned(options)
 	default:
@@ -83,12 +67,3 @@ func (none) Issue(context.Context, string, uint64, Login) (string, error) { retu
 
 // Identify rejects every token.
 func (none) Identify(string, uint64) (Identity, bool) { return Identity{}, false }
-
-// Begin does nothing.
-func (none) Begin(string, string) {}
-
-// End does nothing.
-func (none) End(string) {}
-
-// EndAll does nothing.
-func (none) EndAll() {}

@@ -21,16 +21,17 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/latchkey-db/latchkey/auth/logins"
 )
 
-// logged makes a login for t without a log.
-func logged(t Tokens) Login {
-	n := 0
+// storeIn returns a Login that adds its tokens to a table, as the system shard does.
+func storeIn(table *logins.Table) Login {
+	var n uint64
 	return func(_ context.Context, user, prefix string) (string, error) {
 		n++
-		token := fmt.Sprintf("%s.%d", prefix, n)
-		t.Begin(token, user)
-		return token, nil
+		table.Add(logins.Record{Number: n, User: user, Digest: logins.Digest(prefix)})
+		return fmt.Sprintf("%s.%d", prefix, n), nil
 	}
 }
 
@@ -45,8 +46,18 @@ func issue(tb testing.TB, tokens Tokens, user string, login Login) string {
 
 func TestSimpleTokensLastFromTheirLastUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tokens := NewSimple(10 * time.Second)
-		token := issue(t, tokens, "u", logged(tokens))
+		tokens := Simple{Stored: new(logins.Table)}
+		tokens.Stored.Load(nil)
+		tokens.Stored.Open(10 * time.Second)
+		token := issue(t, tokens, "u", storeIn(tokens.Stored))
+		for _, bad := range []string{"", ".", "x", token + "0", "x" + token} {
+			if _, ok := tokens.Identify(bad, 9); ok {
+				t.Errorf("%q is a token", bad)
+			}
+		}
+		if _, ok := (Simple{}).Identify(token, 9); ok {
+			t.Error("the token is valid without a table")
+		}
 		if !regexp.MustCompile(`^[a-zA-Z]{16}\.1$`).MatchString(token) {
 			t.Errorf("token %q", token)
 		}
@@ -59,51 +70,6 @@ func TestSimpleTokensLastFromTheirLastUse(t *testing.T) {
 		time.Sleep(10*time.Second + 1)
 		if id, ok := tokens.Identify(token, 9); ok {
 			t.Errorf("expired token gives %+v", id)
-		}
-	})
-}
-
-func TestSimpleTokensEnd(t *testing.T) {
-	tokens := NewSimple(0)
-	login := logged(tokens)
-	a, b, c := issue(t, tokens, "u", login), issue(t, tokens, "u", login), issue(t, tokens, "v", login)
-	known := func() (alive string) {
-		for name, token := range map[string]string{"a": a, "b": b, "c": c} {
-			if _, ok := tokens.Identify(token, 1); ok {
-				alive += name
-			}
-		}
-		return alive
-	}
-	if got := known(); len(got) != 3 {
-		t.Errorf("of a, b, c only %q live", got)
-	}
-	tokens.End("u")
-	if got := known(); got != "c" {
-		t.Errorf("%q live, want c", got)
-	}
-	tokens.EndAll()
-	if got := known(); got != "" {
-		t.Errorf("%q live", got)
-	}
-	for _, bad := range []string{"", ".", "x", a + "0"} {
-		if _, ok := tokens.Identify(bad, 1); ok {
-			t.Errorf("%q is a token", bad)
-		}
-	}
-}
-
-// Tokens that nobody uses any more take no memory for ever.
-func TestExpiredSimpleTokensAreForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tokens := NewSimple(time.Minute)
-		login := logged(tokens)
-		for range 1000 {
-			issue(t, tokens, "u", login)
-			time.Sleep(time.Second)
-		}
-		if n := len(tokens.sessions); n > 121 {
-			t.Errorf("%d tokens are kept", n)
 		}
 	})
 }
@@ -179,7 +145,7 @@ func signedKeys(tb testing.TB) map[string][2]string {
 
 func open(tb testing.TB, description string) Tokens {
 	tb.Helper()
-	tokens, ignored, err := NewTokens(description, 0)
+	tokens, ignored, err := NewTokens(description)
 	if err != nil || len(ignored) > 0 {
 		tb.Fatalf("%s: %v, ignored %v", description, err, ignored)
 	}
@@ -205,12 +171,6 @@ func TestSignedTokens(t *testing.T) {
 			if _, ok := signer.Identify(token[:len(token)-3], 1); ok {
 				t.Error("a torn token passes")
 			}
-			// What ends simple tokens does not end these.
-			signer.End("u")
-			signer.EndAll()
-			if _, ok := signer.Identify(token, 1); !ok {
-				t.Error("a signed token was ended")
-			}
 			for other, files := range all {
 				if other == method || strings.HasSuffix(other, "S256") && strings.HasSuffix(method, "S256") {
 					continue
@@ -221,7 +181,7 @@ func TestSignedTokens(t *testing.T) {
 			}
 		})
 	}
-	_, _, err := NewTokens("jwt,sign-method=RS256,priv-key="+all["RS256"][0]+",pub-key="+all["PS256"][1], 0)
+	_, _, err := NewTokens("jwt,sign-method=RS256,priv-key=" + all["RS256"][0] + ",pub-key=" + all["PS256"][1])
 	if err != nil {
 		t.Errorf("the same key in another file: %v", err)
 	}
@@ -300,45 +260,22 @@ func TestDescriptions(t *testing.T) {
 		"jwt,sign-method=EdDSA,priv-key=" + rs[0], "jwt,sign-method=EdDSA,pub-key=" + rs[1],
 		"jwt,sign-method=RS256,priv-key=" + rs[0] + ",pub-key=" + signedKeys(t)["RS256"][1],
 	} {
-		if _, _, err := NewTokens(bad, 0); !errors.Is(err, ErrOptions) {
+		if _, _, err := NewTokens(bad); !errors.Is(err, ErrOptions) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
-	_, ignored, err := NewTokens("jwt,sign-method=RS256,z=1,a=2,priv-key="+rs[0], 0)
+	_, ignored, err := NewTokens("jwt,sign-method=RS256,z=1,a=2,priv-key=" + rs[0])
 	if diff := cmp.Diff([]string{"a", "z"}, ignored); err != nil || diff != "" {
 		t.Errorf("%v, ignored (-want +got):\n%s", err, diff)
 	}
 	none := open(t, "")
-	if _, err := none.Issue(t.Context(), "u", 1, logged(none)); !errors.Is(err, ErrFailed) {
+	if _, err := none.Issue(t.Context(), "u", 1, nil); !errors.Is(err, ErrFailed) {
 		t.Errorf("a token where there are none: %v", err)
 	}
 	if _, ok := none.Identify("x.1", 1); ok {
 		t.Error("a token is known where there are none")
 	}
-	if _, ok := open(t, "simple,anything=goes").(*Simple); !ok {
+	if _, ok := open(t, "simple,anything=goes").(Simple); !ok {
 		t.Error("simple tokens are of another kind")
-	}
-}
-
-// A login with a verified password is cheap, so a client that logs in for every request issues thousands of tokens per second.
-func TestSimpleTokensOfAUserAreBounded(t *testing.T) {
-	tokens := NewSimple(time.Hour)
-	login := logged(tokens)
-	other, used, unused := issue(t, tokens, "other", login), issue(t, tokens, "u", login), issue(t, tokens, "u", login)
-	var newest string
-	for range maxTokensPerUser {
-		newest = issue(t, tokens, "u", login)
-		tokens.Identify(used, 7)
-	}
-	if n := len(tokens.sessions); n != maxTokensPerUser+1 {
-		t.Errorf("%d tokens are kept, want %d", n, maxTokensPerUser+1)
-	}
-	for token, want := range map[string]bool{other: true, used: true, newest: true, unused: false} {
-		if _, ok := tokens.Identify(token, 7); ok != want {
-			t.Errorf("token %s: valid is %t, want %t", token, ok, want)
-		}
-	}
-	if tokens.End("u"); len(tokens.sessions) != 1 {
-		t.Errorf("%d tokens are left, want only the other user's", len(tokens.sessions))
 	}
 }

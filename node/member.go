@@ -25,7 +25,7 @@ const reshardSpacing = 10 * time.Second
 func (n *Node) openTokens(o *Options) error {
 	var ignored []string
 	var err error
-	n.tokens, ignored, err = auth.NewTokens(o.Config.AuthToken, o.Config.AuthTokenTTL)
+	n.tokens, ignored, err = auth.NewTokens(o.Config.AuthToken)
 	if err != nil {
 		return fmt.Errorf("read --auth-token: %w", err)
 	}

@@ -5,23 +5,17 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/auth/logins"
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
-
-// heard writes down what sessions hear.
-type heard struct{ words []string }
-
-func (h *heard) Begin(token, user string) { h.words = append(h.words, "begin "+token+" "+user) }
-func (h *heard) End(user string)          { h.words = append(h.words, "end "+user) }
-func (h *heard) EndAll()                  { h.words = append(h.words, "end all") }
 
 // send runs one command in a batch of its own.
 func (s *system) send(k kind, payload []byte) (result any, rejected error) {
@@ -121,105 +115,77 @@ func TestRejectedChangeOfUsers(t *testing.T) {
 	}
 }
 
-// Sessions hear of tokens in the log's order, and of nothing that did not happen.
-func TestSessionsHearOfTokens(t *testing.T) {
+// An old log's logins must still be counted, or replicas would number the stored tokens differently.
+func TestOldLoginsAreCounted(t *testing.T) {
 	s := newSystem(t)
-	h := &heard{}
-	s.m.follow(h)
-	s.mustChange(
-		&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
-		&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
-		&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "u"}},
-		&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}},
-	)
+	s.mustChange(enableAuth()...)
+	s.m.Tokens().Open(time.Hour)
 	if token, err := s.login("u", "abc"); err != nil || token != "abc.1" {
 		t.Errorf("first token %q, %v", token, err)
 	}
 	s.reloaded()
 	if _, err := s.login("nobody", "abc"); !errors.Is(err, auth.ErrFailed) {
-		t.Errorf("login of nobody: %v", err)
+		t.Errorf("login of an unknown user: %v", err)
 	}
-	s.mustChange(&pb.InternalRaftRequest{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "u"}})
-	if token, err := s.login("u", "abc"); err != nil || token != "abc.2" {
-		t.Errorf("second token %q, %v", token, err)
+	if suffix := s.result(kindStoredLogin, storedLogin{User: "u", Digest: logins.Digest("abc")}); suffix != ".2" {
+		t.Errorf("the stored token ends in %q, want .2", suffix)
 	}
-	s.mustChange(
-		&pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "u"}},
-		&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}},
-	)
-	want := []string{"begin abc.1 u", "end u", "begin abc.2 u", "end u", "end all"}
-	if diff := cmp.Diff(want, h.words); diff != "" {
-		t.Errorf("heard (-want +got):\n%s", diff)
+	if _, ok := s.m.Tokens().Use("abc.1"); ok {
+		t.Error("the token of an old login is valid")
 	}
 }
 
-// doorkeeper is sessions that watch which state is shown when tokens end.
-type doorkeeper struct {
-	auth.Sessions
-
-	m *Machine
-	// ended are the revisions of the users that were shown.
-	ended []uint64
+// unpublished applies and commits a command. It returns the run, which has yet to be published.
+func (s *system) unpublished(k kind, payload []byte) raft.Run {
+	s.t.Helper()
+	b := s.db.NewBatch()
+	r := s.m.Apply(b)
+	_, rejected, failed := r.Command(raft.Command{Kind: raft.Kind(k), Payload: payload}, true)
+	if err := errors.Join(rejected, failed, r.Finish(), b.Commit(pebble.NoSync)); err != nil {
+		s.t.Fatal(err)
+	}
+	return r
 }
 
-func (d *doorkeeper) End(user string) {
-	d.ended = append(d.ended, d.m.State().Auth.Revision)
-	d.Sessions.End(user)
-}
-
-func (d *doorkeeper) EndAll() {
-	d.ended = append(d.ended, d.m.State().Auth.Revision)
-	d.Sessions.EndAll()
-}
-
-// Whoever sees that a password was changed finds the tokens that it voids ended, be it
-// that the node heard of the change from the log or got the state as a snapshot.
+// A request that sees a new password must find the user's tokens revoked, whether the node has
+// applied the change from its log or loaded it with a snapshot.
 func TestTokensEndBeforeTheChangeIsSeen(t *testing.T) {
+	change, err := proto.Marshal(&pb.InternalRaftRequest{
+		Header:                 &pb.RequestHeader{Username: auth.Root},
+		AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "u", HashedPassword: "b3RoZXI="},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, snapshot := range []bool{false, true} {
 		s := newSystem(t)
-		s.apply(kindBootstrap, cluster(10))
-		s.mustChange(
-			&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
-			&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
-			&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "u", HashedPassword: "aGFzaA=="}},
-			&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}},
-		)
-		tokens := auth.NewSimple(0)
-		d := &doorkeeper{Sessions: tokens, m: s.m}
-		s.m.follow(d)
-		token, err := s.login("u", "abc")
-		if err != nil {
-			t.Fatal(err)
-		}
+		s.mustChange(enableAuth()...)
+		s.m.Tokens().Open(time.Hour)
+		s.result(kindStoredLogin, storedLogin{User: "u", Digest: logins.Digest("abc")})
 		before := s.m.State().Auth.Revision
-		if _, ok := tokens.Identify(token, before); !ok {
-			t.Fatal("the token is not known")
+		check := func(when string, wantValid, wantChanged bool) {
+			t.Helper()
+			_, valid := s.m.Tokens().Use("abc.1")
+			if changed := s.m.State().Auth.Revision != before; valid != wantValid || changed != wantChanged {
+				t.Errorf("snapshot %t, %s: the token is valid: %t, the change is visible: %t", snapshot, when, valid, changed)
+			}
 		}
-		change := &pb.InternalRaftRequest{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "u", HashedPassword: "b3RoZXI="}}
+		check("before the change", true, false)
 		if snapshot {
 			other, err := Open(s.db, s.m.prefix)
 			if err != nil {
 				t.Fatal(err)
 			}
-			there := &system{t: t, db: s.db, m: other}
-			there.mustChange(change)
-			s.m.BeginReload()
+			(&system{t: t, db: s.db, m: other}).unpublished(kindUsers, change)
 			if err := s.m.Reload(); err != nil {
 				t.Fatal(err)
 			}
 		} else {
-			s.mustChange(change)
+			r := s.unpublished(kindUsers, change)
+			check("before Publish", false, false)
+			r.Publish()
 		}
-		now := s.m.State().Auth.Revision
-		if now == before {
-			t.Fatal("the change is not there")
-		}
-		if id, ok := tokens.Identify(token, now); ok {
-			t.Errorf("snapshot %t: after the change the token gives %+v", snapshot, id)
-		}
-		if len(d.ended) == 0 || d.ended[0] != before {
-			t.Errorf("snapshot %t: tokens ended when revisions %d were shown, want %d first", snapshot, d.ended, before)
-		}
+		check("after the change", false, true)
 	}
 }
 
@@ -234,32 +200,21 @@ func TestMalformedChangeOfUsers(t *testing.T) {
 	}
 }
 
-// loginCounter is sessions that note how many logins the state shows when a token begins.
-type loginCounter struct {
-	auth.Sessions
-
-	m     *Machine
-	shown uint64
-}
-
-func (c *loginCounter) Begin(string, string) { c.shown = c.m.State().Auth.Logins }
-
 // A gateway rejects an unknown token without a read barrier if its state includes that login.
 func TestTokenBeginsBeforeItsLoginIsSeen(t *testing.T) {
 	s := newSystem(t)
-	s.mustChange(
-		&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "root"}},
-		&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
-		&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}},
-	)
-	c := &loginCounter{m: s.m}
-	s.m.follow(c)
-	for range 2 {
-		if _, err := s.login("root", "abc"); err != nil {
-			t.Fatal(err)
-		}
+	s.mustChange(enableAuth()...)
+	s.m.Tokens().Open(time.Hour)
+	payload, err := json.Marshal(storedLogin{User: "u", Digest: logins.Digest("abc")})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if c.shown != 1 {
-		t.Errorf("the second token began when the state showed %d logins, want 1", c.shown)
+	r := s.unpublished(kindStoredLogin, payload)
+	if _, valid := s.m.Tokens().Use("abc.1"); !valid || s.m.State().Auth.Logins != 0 {
+		t.Errorf("before Publish, the token is valid: %t, and the state has %d logins", valid, s.m.State().Auth.Logins)
+	}
+	r.Publish()
+	if got := s.m.State().Auth.Logins; got != 1 {
+		t.Errorf("the state has %d logins, want 1", got)
 	}
 }

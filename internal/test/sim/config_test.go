@@ -73,7 +73,7 @@ func (p *process) config() member.Config {
 			return nil
 		},
 		Tick: cmp.Or(o.tick, tick), Heartbeat: heartbeat, Election: p.election(), Timeout: o.timeout(), ReshardSpacing: o.spacing,
-		Tokens: userNames{auth.NewSimple(0)}, Compaction: member.Compaction{NearQuota: true},
+		Tokens: userNames{auth.Simple{}}, Compaction: member.Compaction{NearQuota: true},
 		Splits: splits, Factor: o.factor, WideWrites: !o.narrow, Fail: p.fail, Hooks: p.hooks(),
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With(slog.Uint64("node", n.id)),
 	}
