@@ -63,8 +63,8 @@ func opTxn(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// Whatever an operation needs it needs in every place of a transaction: both
-// branches, and at any depth.
+// An operation needs the same permissions wherever it is in a transaction: in both branches, and at
+// any depth.
 func TestTransactionsAreCheckedWhole(t *testing.T) {
 	// u may read ro, write wo, and do both to rw and all below it.
 	s := enabled(t, permit("r", read, "ro", ""), permit("r", write, "wo", ""), permit("r", both, "rw", "rx"))

@@ -86,7 +86,7 @@ const (
 	both  = authpb.Permission_READWRITE
 )
 
-// after returns the state after requests that must all do.
+// after returns the state after requests that must all succeed.
 func after(tb testing.TB, s *State, requests ...*pb.InternalRaftRequest) *State {
 	tb.Helper()
 	for _, r := range requests {
@@ -99,8 +99,8 @@ func after(tb testing.TB, s *State, requests ...*pb.InternalRaftRequest) *State 
 	return s
 }
 
-// enabled returns a state with the users root, u and none, of which u has the role
-// r with some permissions, and with requests being checked.
+// enabled returns a state with the users root, u and none, of which u has the role r with some
+// permissions, and with auth enabled.
 func enabled(tb testing.TB, requests ...*pb.InternalRaftRequest) *State {
 	tb.Helper()
 	s := after(tb, New(), userAdd(Root), grantRole(Root, Root), userAdd("u"), userAdd("none"), roleAdd("r"), grantRole("u", "r"))
@@ -247,7 +247,7 @@ func TestLoginNumbersTokens(t *testing.T) {
 
 func TestPermissionsKeepEtcdsOrder(t *testing.T) {
 	s := enabled(t, permit("r", read, "b", ""), permit("r", read, "a", "c"), permit("r", write, "a", "b"),
-		// The first of a key is replaced, any other stays beside the new one.
+		// A grant replaces only the first permission with its key. Otherwise it adds a permission.
 		permit("r", both, "a", "c"), permit("r", both, "a", "b"))
 	got, err := s.RoleGet(s.who(Root), &pb.AuthRoleGetRequest{Role: "r"})
 	if err != nil {
@@ -319,8 +319,8 @@ func TestWhoMayAskWhat(t *testing.T) {
 	}
 }
 
-// covered is the right to a range by its definition, over all keys of a small
-// alphabet up to a length.
+// covered checks the permission for a range by brute force, over all keys of a small alphabet up to
+// a length.
 func covered(permissions []Permission, kind authpb.Permission_Type, key, end []byte, universe [][]byte) bool {
 	span := keys.FromRange(key, end)
 	for _, k := range universe {
@@ -339,8 +339,8 @@ func covered(permissions []Permission, kind authpb.Permission_Type, key, end []b
 	return true
 }
 
-// Rights to ranges agree with asking for every key. The universe holds keys one
-// byte longer than any bound, so that between two bounds there is always one.
+// Checking a range agrees with checking every key in it. The universe holds keys one byte longer
+// than any bound, so that between two bounds there is always one.
 func TestRangeRightsModel(t *testing.T) {
 	var universe [][]byte
 	for next := [][]byte{nil}; len(universe) < 4+16+64+256; {

@@ -13,8 +13,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// clockModel is the clock as a map that is searched from end to end. Beside it,
-// in real time, it keeps when each lease was last given its full TTL.
+// clockModel models the clock with a map and linear searches. It also records, in real time, when
+// each lease was last given its full TTL.
 type clockModel struct {
 	tick, fired, time, quiet time.Duration
 	leases                   map[int64]*modelLease

@@ -156,10 +156,9 @@ func (h *clockHarness) records(d *datadriven.TestData) []Record {
 
 const testTick = 100 * time.Millisecond
 
-// A client renews a lease every 0.8 TTL; in the middle the server stands still
-// for 30 s. The renewals sent meanwhile are read only after the first firing,
-// the worst order there is. The lease must never be due, neither at once nor
-// while lost time could be caught up.
+// A client renews a lease every 0.8 TTL; in the middle the server pauses for 30 s. The renewals
+// sent meanwhile are read only after the first Advance, the worst order there is. The lease must
+// never be due, neither at once nor while lost time could be caught up.
 func TestClockStallKeepsRenewedLease(t *testing.T) {
 	const (
 		ttl    = 5
@@ -190,8 +189,8 @@ func TestClockStallKeepsRenewedLease(t *testing.T) {
 	}
 }
 
-// A paused process ends nobody's lease when it wakes. Who stays silent then ends
-// a little later, and the pause itself counts for nobody.
+// A paused process expires no lease when it resumes. A lease that is still not renewed expires a
+// little later, and the pause does not count against any lease.
 func TestClockPauseThenSilence(t *testing.T) {
 	c := NewClock(testTick)
 	records := make([]Record, 1000, 1001)
@@ -224,8 +223,8 @@ func TestClockPauseThenSilence(t *testing.T) {
 	}
 }
 
-// 100,000 leases that end together are handed out in batches that the caller
-// bounds, each exactly once.
+// 100,000 leases that expire together are returned in batches that the caller bounds, each exactly
+// once.
 func TestClockManyEndTogether(t *testing.T) {
 	const n, batch = 100_000, 4096
 	records := make([]Record, n)
@@ -296,7 +295,7 @@ func TestClockForgets(t *testing.T) {
 	}
 }
 
-// needsFresh reports whether a remainder of lease id may stand in the log.
+// needsFresh reports whether the log may have a checkpoint of lease id.
 func (c *Clock) needsFresh(id int64) bool {
 	t := c.timers.get(id)
 	return t != nil && t.is(timerAged)

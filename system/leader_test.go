@@ -2,7 +2,7 @@ package system
 
 import "testing"
 
-// The first data directory that a node announces stays its own.
+// A node stays bound to the first data directory that it announces.
 func TestInstanceStays(t *testing.T) {
 	s := newSystem(t)
 	s.apply(kindBootstrap, bootstrap{Cluster: ClusterRecord{ID: 1}, Nodes: []NodeRecord{{ID: 1}, {ID: 2}}})

@@ -8,7 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
-// change applies a change of members and returns what it says.
+// change applies a membership change and returns its result.
 func (s *system) change(p memberCommand) error {
 	s.t.Helper()
 	reason, _ := s.result(kindMembers, p).(string)
@@ -40,8 +40,8 @@ func three(t *testing.T) *system {
 	return s
 }
 
-// A member is added, joins with one data directory, is promoted, updated and removed; what does not fit
-// changes nothing, and nobody comes back.
+// A member is added, joins with one data directory, is promoted, updated and removed; an invalid
+// change has no effect, and a removed member cannot return.
 func TestMembers(t *testing.T) {
 	s := three(t)
 	first := s.m.State().SortedNodes()
@@ -115,7 +115,7 @@ func TestMemberThatNeverStarted(t *testing.T) {
 	}
 }
 
-// What a node says of itself changes neither where others reach it nor whether it votes.
+// A node's announcement changes neither its peer URLs nor whether it votes.
 func TestAnnouncementKeepsTheMember(t *testing.T) {
 	s := three(t)
 	n := s.m.State().SortedNodes()[0]

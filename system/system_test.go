@@ -77,7 +77,7 @@ func (s *system) command(k kind, payload []byte) any {
 	return result
 }
 
-// reloaded checks that Pebble holds what memory says.
+// reloaded checks that the state in Pebble equals the state in memory.
 func (s *system) reloaded() {
 	s.t.Helper()
 	again, err := Open(s.db, s.m.prefix)

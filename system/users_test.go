@@ -56,7 +56,7 @@ func (s *system) login(user, prefix string) (string, error) {
 	return token, rejected
 }
 
-// mustChange sends changes that must do, and checks that each is in Pebble.
+// mustChange sends changes that must succeed, and checks that each is in Pebble.
 func (s *system) mustChange(requests ...*pb.InternalRaftRequest) {
 	s.t.Helper()
 	for _, r := range requests {

@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// What a later version wrote is never skipped.
+// Records and fields from a later version are never skipped.
 func TestLaterCommandsStopTheReplica(t *testing.T) {
 	for name, c := range map[string]raft.Command{
 		"kind":         {Kind: 200},
@@ -44,7 +44,8 @@ func TestLaterRecordsAreRefused(t *testing.T) {
 	}
 }
 
-// announced applies that a node speaks a version, and returns why the replica stops.
+// announced applies a node's announcement of a version, and returns the error that stops the
+// replica, if any.
 func (s *system) announced(node uint64, version uint32) error {
 	s.t.Helper()
 	b := s.db.NewBatch()
@@ -63,7 +64,7 @@ func (s *system) announced(node uint64, version uint32) error {
 	return nil
 }
 
-// The cluster version is the lowest that all nodes have ever spoken at the same time.
+// The cluster version is the highest that all nodes have ever supported at the same time.
 func TestClusterVersion(t *testing.T) {
 	s := newSystem(t)
 	s.apply(kindBootstrap, bootstrap{Cluster: ClusterRecord{ID: 1}, Nodes: []NodeRecord{{ID: 1}, {ID: 2}, {ID: 3}}})
@@ -89,14 +90,13 @@ func TestClusterVersion(t *testing.T) {
 		}
 		s.reloaded()
 	}
-	// All others speak more, and this program does not.
+	// All other nodes support a higher version than this binary.
 	if err := s.announced(3, Version+1); !errors.Is(err, keys.ErrNewer) {
 		t.Errorf("raised to %d: %v", Version+1, err)
 	}
 }
 
-// A node whose program was replaced by an earlier one does not start in a cluster that has gone
-// on.
+// A node whose binary was rolled back does not start in a cluster whose version has risen.
 func TestClusterOfALaterVersion(t *testing.T) {
 	s := newSystem(t)
 	made := cluster(10)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// unheard returns an address whose system leaves packets that ask for a connection without an
-// answer, as where the link is cut: nobody accepts, and the queue of those who wait is full.
+// unheard returns an address that drops SYN packets, like a failed link: nothing accepts
+// connections, and the backlog is full.
 func unheard(t *testing.T) string {
 	t.Helper()
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
@@ -39,9 +39,8 @@ func unheard(t *testing.T) string {
 	return ""
 }
 
-// An attempt at a connection over a link that is cut ends before the other node counts as
-// silent: a new one is heard as soon as the link is back, while the system sends the packet of
-// an old one again at ever longer intervals.
+// A dial over a failed link ends before the peer counts as silent. A new dial succeeds as soon as
+// the link is back, whereas the kernel retransmits an old one's SYN at ever longer intervals.
 func TestConnectionIsTriedAnew(t *testing.T) {
 	c := Config{Timeout: 5 * time.Second}
 	m := &Mesh{cfg: c}

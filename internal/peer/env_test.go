@@ -17,7 +17,7 @@ type net3 struct {
 	doors  map[uint64]*door
 }
 
-// door is a listener whose connections can be cut, or stand still.
+// door is a listener whose connections can be cut, or paused.
 type door struct {
 	net.Listener
 
@@ -63,7 +63,7 @@ func (p *passage) Write(b []byte) (int, error) {
 	return p.Conn.Write(b)
 }
 
-// pass waits while the node stands still.
+// pass waits while the node is paused.
 func (d *door) pass() {
 	d.mu.Lock()
 	frozen := d.frozen
@@ -89,7 +89,7 @@ func (d *door) cut() {
 	}
 }
 
-// shut breaks all connections and lets none in.
+// shut breaks all connections and rejects new ones.
 func (d *door) shut(shut bool) {
 	d.mu.Lock()
 	d.closed = shut
@@ -99,7 +99,7 @@ func (d *door) shut(shut bool) {
 	}
 }
 
-// freeze has the node stand still until thaw.
+// freeze pauses the node until thaw.
 func (d *door) freeze() (thaw func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

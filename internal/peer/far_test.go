@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// relay listens for a door and passes on what comes, late by a time in each direction. It
-// returns the address.
+// relay forwards connections to a door, with a delay in each direction. It returns its own address.
 func relay(t *testing.T, to net.Addr, late time.Duration) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -83,8 +82,7 @@ func passLate(from, to net.Conn, late time.Duration) {
 	}
 }
 
-// Nodes meet where a message and its answer take half of the timeout, though a handshake is
-// several of both.
+// Nodes connect even if a round trip takes half of the timeout, although a handshake needs several.
 func TestHandshakeFromAfar(t *testing.T) {
 	const timeout = time.Second
 	var address string

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A node is gone when nobody listens where it was, and only then: not when its
-// connections break or lead nowhere.
+// A node is reported gone only if its address refuses connections, not if its connections break or
+// hang.
 func TestGoneNodeIsTold(t *testing.T) {
 	gone := make(chan uint64, 16)
 	n := start(t, func(c *Config) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// refusals collects what a node was told.
+// refusals collects the refusals that a node has received.
 type refusals struct {
 	mu  sync.Mutex
 	all []*RefusedError
@@ -79,7 +79,7 @@ func TestRefusedHandshakes(t *testing.T) {
 			if _, err := n.meshes[3].Call(t.Context(), 2, []byte("x")); err != nil {
 				t.Errorf("a call of another node: %v", err)
 			}
-			// The other way round it is refused by whoever calls.
+			// In the other direction, the caller rejects it.
 			if _, err := n.meshes[2].Call(t.Context(), 1, []byte("x")); !errors.Is(err, ErrUnsent) && tc.name != "address" {
 				t.Errorf("a call to a node that would not be let in: %v", err)
 			}
@@ -92,7 +92,7 @@ func TestRefusedHandshakes(t *testing.T) {
 	}
 }
 
-// Each side of a stream says to the other what it knows of the members, and of that other.
+// Each side of a stream sends its view of the membership, and its record of the other side.
 func TestWhatNodesSayOfTheMembers(t *testing.T) {
 	var mu sync.Mutex
 	heard := make(map[[2]uint64]Membership)

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// A node without an id asks to join, and is told what the one that it asked says, or why not.
+// A node without an ID asks to join, and receives the member's response or refusal.
 func TestJoin(t *testing.T) {
 	var heard Joining
 	known := uint64(5)
@@ -50,7 +50,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// Whoever is forgotten is cut off at once, in both directions, and not let in again.
+// A forgotten node is disconnected at once, in both directions, and not admitted again.
 func TestForget(t *testing.T) {
 	var mu sync.Mutex
 	barred := uint64(0)

@@ -26,7 +26,7 @@ func from(host byte, port int) *pretended {
 	return &pretended{from: net.TCPAddr{IP: net.IPv4(10, 0, 0, host), Port: port}}
 }
 
-// A host that opens connections without end keeps no other out.
+// A host that keeps opening connections does not lock out other hosts.
 func TestCrowdClosesItsOwn(t *testing.T) {
 	u := newUnproved()
 	node := from(1, 1)
@@ -46,7 +46,7 @@ func TestCrowdClosesItsOwn(t *testing.T) {
 	}
 }
 
-// What comes while a mesh closes holds nothing up.
+// A connection that arrives while a mesh closes does not delay it.
 func TestNoHandshakeBeginsAfterTheEnd(t *testing.T) {
 	u := newUnproved()
 	u.closeAll()

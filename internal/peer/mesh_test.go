@@ -36,7 +36,7 @@ func TestManyCallsSideBySide(t *testing.T) {
 	calls.Wait()
 }
 
-// A call that breaks was carried out at most once, and never if it says so.
+// A failed call has run at most once, and not at all if its error says so.
 func TestBrokenStreamsRepeatNothing(t *testing.T) {
 	n := start(t, nil)
 	var mu sync.Mutex
@@ -121,7 +121,7 @@ func TestBrokenStreamsRepeatNothing(t *testing.T) {
 	}
 }
 
-// A node that stands still costs calls to others nothing, and is found out.
+// A paused node is detected, and does not delay calls to other nodes.
 func TestStalledNodeBlocksNobody(t *testing.T) {
 	n := start(t, func(c *Config) { c.Timeout, c.MaxQueued = time.Second, 1<<20 })
 	n.echo()
@@ -187,7 +187,7 @@ func TestCanceledCallsEndThere(t *testing.T) {
 	}
 }
 
-// An answer that nobody waits for goes with the next one, or soon.
+// An unhurried response is sent with the next response, or after a short delay.
 func TestUnhurriedAnswers(t *testing.T) {
 	n := start(t, func(c *Config) {
 		c.Unhurried = func(request, answer []byte) bool {
@@ -215,7 +215,8 @@ func TestUnhurriedAnswers(t *testing.T) {
 		if got := <-answered; got != fmt.Sprint("later ", i) {
 			t.Errorf("the answer is %q", got)
 		}
-		// One that is ready while another is being sent, or a ping answered, goes with that.
+		// An unhurried response that is ready while another response or a pong is being sent goes with
+		// it.
 		kept = time.Since(began) >= maxUnhurried
 	}
 	if !kept {

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// met is a list of nodes that were judged, or whose traffic was counted.
+// met is a list of nodes that were checked, or whose traffic was counted.
 type met struct {
 	mu  sync.Mutex
 	ids []uint64
@@ -77,7 +77,7 @@ func newTap(t *testing.T, fn func(tp *tap, c net.Conn)) *tap {
 	return tp
 }
 
-// hear keeps what comes until the connection ends, and hands it on to all of to.
+// hear records the incoming bytes until the connection ends, and forwards them to all of to.
 func (tp *tap) hear(c net.Conn, to ...io.Writer) {
 	tp.mu.Lock()
 	at := len(tp.said)
@@ -104,7 +104,7 @@ func (tp *tap) heard() []byte {
 	return bytes.Join(tp.said, nil)
 }
 
-// A node says nothing of its data directory to whoever answers at another node's address.
+// A node does not reveal its data directory ID to an unauthenticated listener at a peer's address.
 func TestStrangersHearNothing(t *testing.T) {
 	stranger := newTap(t, func(tp *tap, c net.Conn) {
 		h := &handshake{conn: c, secret: []byte("guessed")}
@@ -135,7 +135,7 @@ func TestStrangersHearNothing(t *testing.T) {
 	}
 }
 
-// What one node said to another on its way in lets nobody in anywhere.
+// A recorded handshake cannot be replayed to any node.
 func TestReplayedHandshakesAreRefused(t *testing.T) {
 	admitted := map[uint64]*met{1: {}, 2: {}, 3: {}}
 	var relay *tap
@@ -191,7 +191,7 @@ func TestReplayedHandshakesAreRefused(t *testing.T) {
 	}
 }
 
-// What a node proves when it is called proves nothing when it calls.
+// A proof from the called side cannot be reused as a caller's proof.
 func TestReflectedProofsAreRefused(t *testing.T) {
 	var n *net3
 	var mirror *tap
@@ -236,7 +236,7 @@ func TestReflectedProofsAreRefused(t *testing.T) {
 	}
 }
 
-// A stranger that is asked to let a node in can't have it stop.
+// An unauthenticated listener cannot stop a node by rejecting it.
 func TestStrangersRefuseNobodyForGood(t *testing.T) {
 	var told refusals
 	stranger := newTap(t, func(_ *tap, c net.Conn) {
@@ -258,7 +258,7 @@ func TestStrangersRefuseNobodyForGood(t *testing.T) {
 	}
 }
 
-// Nothing is kept of those who are not let in, whoever they say they are.
+// A node keeps no state about rejected callers, whatever ID they claim.
 func TestStrangersAreNotCounted(t *testing.T) {
 	var counted met
 	n := start(t, func(c *Config) {
@@ -359,7 +359,7 @@ func TestHandshakesAreSmall(t *testing.T) {
 	}
 }
 
-// A crowd of connections that say nothing is bounded, and keeps nobody out.
+// The number of silent connections is bounded, and they do not lock out real peers.
 func TestSilentCrowdIsBounded(t *testing.T) {
 	n := start(t, nil)
 	n.echo()
@@ -380,8 +380,7 @@ func TestSilentCrowdIsBounded(t *testing.T) {
 	})
 }
 
-// A caller that was let in and then is gone without a word, as one whose link is cut, holds
-// nothing here for ever.
+// The resources of an admitted caller are released after it goes silent, as when its link fails.
 func TestSilentGuestIsDropped(t *testing.T) {
 	n := start(t, shortly)
 	conn, err := net.Dial("tcp", n.doors[2].Addr().String())
@@ -410,7 +409,7 @@ func (n *net3) forgotten() bool {
 	return m.inbound[1] == 0
 }
 
-// Nor does one that has calls answered and does not read the answers.
+// The same holds for a caller that sends calls and does not read the responses.
 func TestDeafGuestIsDropped(t *testing.T) {
 	n := start(t, shortly)
 	n.meshes[2].Handle(func(context.Context, uint64, []byte) []byte { return make([]byte, 16<<20) })

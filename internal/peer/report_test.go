@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Whoever reads that a node can't be reached reads at the same level that it was again.
+// A peer's recovery is logged at the same level as its failure.
 func TestTroubleAndItsEndAreToldAtOneLevel(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelWarn}))

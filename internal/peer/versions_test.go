@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Two nodes speak the newest version that both do.
+// Two nodes use the newest version that both support.
 func TestCommonVersion(t *testing.T) {
 	for _, tc := range []struct {
 		a, b versions
@@ -29,8 +29,8 @@ func TestCommonVersion(t *testing.T) {
 	}
 }
 
-// An opening of a later version, with fields that this one does not know, is let pass if the
-// versions meet.
+// An opening of a later version, with fields that this one does not know, is accepted if the
+// version ranges overlap.
 func TestOpeningOfALaterVersion(t *testing.T) {
 	n := start(t, nil)
 	for text, pass := range map[string]bool{

@@ -105,7 +105,7 @@ func TestDeafWireHandsNothingOver(t *testing.T) {
 	until(t, "the stream's end", func() bool { return s.Send([]byte("x")) != nil })
 }
 
-// Connections that say nothing keep nobody else from being let in.
+// Silent connections do not keep other callers from being admitted.
 func TestSilentConnectionsBlockNobody(t *testing.T) {
 	n := start(t, func(c *Config) { c.Timeout = time.Second })
 	n.echo()

@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// A queue is its keys by create revision, whatever comes and goes and comes twice.
+// A queue is always its keys in create revision order, whatever is created, deleted or delivered
+// twice.
 func TestQueueModel(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	q := New(nil)
@@ -54,7 +55,7 @@ func TestQueueModel(t *testing.T) {
 	}
 }
 
-// What was deleted before a key was made says nothing of it.
+// A deletion from before a key was created does not affect that key.
 func TestQueueOldDeletion(t *testing.T) {
 	q := New([]*mvccpb.KeyValue{{Key: []byte("a"), CreateRevision: 7, ModRevision: 7}})
 	q.Delete("a", 6)

@@ -26,7 +26,7 @@ func disk(b *testing.B) place {
 	return place{vfs.Default, filepath.Join(b.TempDir(), "log")}
 }
 
-// A step with one entry of 256 bytes, and the one behind it in which the commit index moves.
+// A step with one entry of 256 bytes, and the next step, in which the commit index moves.
 func BenchmarkSave(b *testing.B) {
 	for name, at := range places(b) {
 		b.Run(name, func(b *testing.B) {
@@ -73,7 +73,7 @@ func BenchmarkSaveManyShards(b *testing.B) {
 	}
 }
 
-// What a follower that lags is sent: 1,000 entries of 256 bytes.
+// The read for a lagging follower: 1,000 entries of 256 bytes.
 func BenchmarkIterateEntries(b *testing.B) {
 	l := openAt(b, disk(b))
 	var entries []raftpb.Entry
@@ -90,7 +90,7 @@ func BenchmarkIterateEntries(b *testing.B) {
 	}
 }
 
-// A start behind 50,000 entries of 256 bytes.
+// A restart with 50,000 entries of 256 bytes.
 func BenchmarkOpen(b *testing.B) {
 	at := disk(b)
 	l, err := Open(Options{FS: at.fs, Dir: at.dir})

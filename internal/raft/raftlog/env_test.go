@@ -148,7 +148,7 @@ func (m *model) save(l *Log) (lazy bool, err error) {
 				r.snapshot, r.first, r.entries = u.Snapshot, u.Snapshot.Index+1, nil
 			}
 		}
-		// Entries follow, or take the place of some that a snapshot doesn't hold.
+		// Entries follow, or replace some that no snapshot covers.
 		from := max(r.last()+1-min(r.last(), m.rnd.Uint64N(4)*m.rnd.Uint64N(2)), r.first, r.snapshot.Index+1)
 		n := m.rnd.Uint64N(6)
 		if n > 0 {

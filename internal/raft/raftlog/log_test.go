@@ -16,8 +16,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// Whatever was saved is there, also after the log was opened again, over many segments of which
-// most are emptied or used again.
+// Everything that was saved can be read, also after reopening the log, across many segments of
+// which most are emptied or reused.
 func TestLogHoldsWhatWasSaved(t *testing.T) {
 	for name, fs := range map[string]vfs.FS{"memory": vfs.NewMem(), "disk": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -127,7 +127,8 @@ func (p *powerCut) restore() {
 	p.fs.SetIgnoreSyncs(false)
 }
 
-// A log that is only read holds what was saved, and changes nothing: neither the torn end nor the files that are not needed.
+// A read-only log has everything that was saved, and leaves the torn end and the unneeded files
+// unchanged.
 func TestReadOnly(t *testing.T) {
 	fs := vfs.NewMem()
 	if _, err := Open(Options{FS: fs, Dir: testDir, ReadOnly: true}); err == nil {
@@ -189,7 +190,7 @@ func filesOf(t *testing.T, fs vfs.FS) map[string][]byte {
 	return files
 }
 
-// What was acknowledged is there after a power cut at any fsync, and a torn end is never taken for
+// Acknowledged writes survive a power cut at any fsync, and a torn end is never mistaken for
 // damage.
 func TestPowerCuts(t *testing.T) {
 	n := testenv.Seed(t)
@@ -285,7 +286,7 @@ func TestDamageIsToldFromTornTail(t *testing.T) {
 	if len(ends) < 2 {
 		t.Fatalf("%d segments", len(ends))
 	}
-	// What the last frame does not say to have been fsynced may be torn.
+	// Data that the last frame does not show to be fsynced may be torn.
 	data := readFile(t, fs, last.path)
 	tail := int64(0)
 	for at := int64(0); at < ends[last.path]; {
@@ -476,7 +477,7 @@ func TestStepsShareFsyncs(t *testing.T) {
 	}
 }
 
-// After a write that failed nothing more is written: what the disk has can't be known.
+// After a failed write nothing more is written, because the state of the disk is unknown.
 func TestFailedWriteEndsTheLog(t *testing.T) {
 	s := &syncs{}
 	l := open(t, vfs.Wrap(vfs.NewMem(), s))
@@ -499,7 +500,8 @@ func TestFailedWriteEndsTheLog(t *testing.T) {
 	}
 }
 
-// A value that looks like a frame is none: behind a torn frame it is no sign of damage.
+// A value that looks like a frame is not taken for one, so after a torn frame it is no evidence of
+// damage.
 func TestValuesAreNoFrames(t *testing.T) {
 	const number, id = 7, 7<<randomBits | 0x12345678
 	for _, guess := range []uint64{number, number << randomBits, number<<randomBits | 1, id} {
@@ -516,7 +518,8 @@ func TestValuesAreNoFrames(t *testing.T) {
 		if _, ok := readFrame(data, int64(start), id); ok {
 			t.Fatal("a torn frame is read")
 		}
-		// Who knows the id can make one: the test would see it.
+		// With the right segment ID the value does count as a frame, which shows that the test can
+		// fail.
 		if at, found := findSynced(data, int64(start), number, id); found != (guess == id) {
 			t.Errorf("with the id guessed as %x, right is %x: taken for a frame at %d: %v", guess, uint64(id), at, found)
 		}
