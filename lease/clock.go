@@ -12,8 +12,8 @@ const (
 	maxTicks = 2
 	// graceTicks is the length of the grace period after a late Advance, in which no lease expires.
 	graceTicks = 3
-	// minAgingTicks is the shortest remaining time that is worth a checkpoint.
-	minAgingTicks = 5
+	// minCheckpointTicks is the shortest remaining time that is worth a checkpoint.
+	minCheckpointTicks = 5
 	// inheritedPart and inheritedSilence schedule the first checkpoint of a lease from an earlier
 	// term that has not been renewed in this one. It is due after 1/inheritedPart of the TTL or after
 	// inheritedSilence, whichever is shorter. Another follows each time the idle time has grown by
@@ -85,9 +85,9 @@ type Clock struct {
 	// quiet is the end of the grace period, in the clock's own time. No lease expires before it.
 	quiet time.Duration
 
-	timers *idMap[timer]
-	ends   queue
-	ages   queue
+	timers      *idMap[timer]
+	ends        queue
+	checkpoints queue
 }
 
 // NewClock returns a clock without leases that expects to be advanced about
@@ -95,10 +95,10 @@ type Clock struct {
 func NewClock(tick time.Duration) *Clock {
 	timers := new(idMap[timer])
 	return &Clock{
-		tick:   tick,
-		timers: timers,
-		ends:   queue{timers: timers, kind: slotEnd},
-		ages:   queue{timers: timers, kind: slotAge},
+		tick:        tick,
+		timers:      timers,
+		ends:        queue{timers: timers, kind: slotEnd},
+		checkpoints: queue{timers: timers, kind: slotCheckpoint},
 	}
 }
 
@@ -129,7 +129,7 @@ func (c *Clock) StartFrom(now time.Duration, table *Table) (ending []Record) {
 func (c *Clock) reset(now time.Duration, count int) {
 	*c = *NewClock(c.tick)
 	c.fired = now
-	c.ends.heap, c.ages.heap = make([]uint32, 0, count), make([]uint32, 0, count)
+	c.ends.heap, c.checkpoints.heap = make([]uint32, 0, count), make([]uint32, 0, count)
 	c.timers.reserve(count)
 }
 
@@ -146,7 +146,7 @@ func (c *Clock) inherit(r Record) {
 		t.checkpointed()
 	}
 	t.set(timerInherited)
-	t.at[slotAge] = min(t.deadline/2, t.ttl()/inheritedPart, inheritedSilence, t.checkpointInterval())
+	t.at[slotCheckpoint] = min(t.deadline/2, t.ttl()/inheritedPart, inheritedSilence, t.checkpointInterval())
 	c.schedule(pos)
 }
 
@@ -180,7 +180,7 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 		return Renewal{Status: Ending}
 	}
 	c.renew(now, pos)
-	if t.is(timerAged) {
+	if t.is(timerCheckpointed) {
 		return Renewal{Status: Aged, Mark: t.mark()}
 	}
 	return Renewal{Status: Live}
@@ -191,7 +191,7 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 // new checkpoint follows that entry in the log, so the lease stays checkpointed.
 func (c *Clock) Fresh(id int64, mark uint32) {
 	if t := c.timers.get(id); t != nil && t.mark() == mark {
-		t.unset(timerAged)
+		t.unset(timerCheckpointed)
 	}
 }
 
@@ -203,11 +203,11 @@ func (c *Clock) Remove(ids ...int64) {
 			continue
 		}
 		c.ends.remove(t)
-		c.ages.remove(t)
+		c.checkpoints.remove(t)
 		c.timers.remove(id)
 		if int(pos) < c.timers.len() {
 			c.ends.moved(pos)
-			c.ages.moved(pos)
+			c.checkpoints.moved(pos)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func (c *Clock) Due(limit int) []int64 {
 		}
 		t.set(timerEnding)
 		c.ends.remove(t)
-		c.ages.remove(t)
+		c.checkpoints.remove(t)
 		due = append(due, id)
 	}
 	return due
@@ -250,7 +250,7 @@ func (c *Clock) CountDue(limit int) int {
 func (c *Clock) MayBeDue() bool { return c.time >= c.quiet && c.ends.reached(c.time) }
 
 // MayBeAging reports whether AgingDue may return a lease now. It has no false negatives.
-func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.ages.reached(c.time) }
+func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.checkpoints.reached(c.time) }
 
 // Withdraw records that the proposed expiry of lease id will never apply. The lease is live again,
 // and is due at once unless it is renewed first.
@@ -274,7 +274,7 @@ func (c *Clock) End(id int64) {
 	}
 	t.set(timerEnding)
 	c.ends.remove(t)
-	c.ages.remove(t)
+	c.checkpoints.remove(t)
 }
 
 // Ending reports whether the expiry or revocation of lease id is in flight or decided.
@@ -294,17 +294,17 @@ func (c *Clock) AgingDue(limit int) []Aging {
 	}
 	var aging []Aging
 	for len(aging) < limit {
-		id, t := c.ages.front(c.time)
+		id, t := c.checkpoints.front(c.time)
 		if t == nil {
 			break
 		}
-		if at := t.nextCheckpoint(); at > t.at[slotAge] {
-			c.ages.refile(t, at)
+		if at := t.nextCheckpoint(); at > t.at[slotCheckpoint] {
+			c.checkpoints.refile(t, at)
 			continue
 		}
 		remaining := t.deadline - c.time
-		if remaining < minAgingTicks*c.tick {
-			c.ages.remove(t)
+		if remaining < minCheckpointTicks*c.tick {
+			c.checkpoints.remove(t)
 			continue
 		}
 		next := max(remaining/2, remaining-t.checkpointInterval())
@@ -312,7 +312,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 			next = max(next, remaining-c.time/2)
 		}
 		t.checkpointed()
-		c.ages.refile(t, t.deadline-next)
+		c.checkpoints.refile(t, t.deadline-next)
 		aging = append(aging, Aging{ID: id, Remaining: remaining})
 	}
 	return aging
@@ -358,7 +358,7 @@ func (c *Clock) renew(now time.Duration, pos uint32) {
 func (c *Clock) schedule(pos uint32) {
 	t := &c.timers.at(pos).value
 	c.ends.schedule(pos, t.deadline)
-	c.ages.schedule(pos, t.nextCheckpoint())
+	c.checkpoints.schedule(pos, t.nextCheckpoint())
 }
 
 // find returns the timer of a lease with its position, or nil.

@@ -67,7 +67,7 @@ func (m *clockModel) due(limit int) []*modelLease {
 
 func (m *clockModel) aging(limit int) []*modelLease {
 	return m.ready(limit,
-		func(l *modelLease) bool { return l.deadline-m.time >= minAgingTicks*m.tick },
+		func(l *modelLease) bool { return l.deadline-m.time >= minCheckpointTicks*m.tick },
 		func(l *modelLease) time.Duration { return l.deadline - l.ageAt })
 }
 
@@ -228,7 +228,7 @@ func compareClock(t *rapid.T, now time.Duration, c *Clock, m *clockModel) {
 		t.Fatalf("MayBeAging denies lease %d", aging[0].id)
 	}
 	checkQueue(t, &c.ends)
-	checkQueue(t, &c.ages)
+	checkQueue(t, &c.checkpoints)
 }
 
 // checkQueue checks that the queue is a heap whose timers know their places.

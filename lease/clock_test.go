@@ -290,15 +290,15 @@ func TestClockForgets(t *testing.T) {
 		c.Renew(0, id)
 		c.Remove(id)
 	}
-	if c.Len() != 0 || len(c.ends.heap) != 0 || len(c.ages.heap) != 0 {
-		t.Errorf("%d leases, %d and %d timers left", c.Len(), len(c.ends.heap), len(c.ages.heap))
+	if c.Len() != 0 || len(c.ends.heap) != 0 || len(c.checkpoints.heap) != 0 {
+		t.Errorf("%d leases, %d and %d timers left", c.Len(), len(c.ends.heap), len(c.checkpoints.heap))
 	}
 }
 
 // needsFresh reports whether the log may have a checkpoint of lease id.
 func (c *Clock) needsFresh(id int64) bool {
 	t := c.timers.get(id)
-	return t != nil && t.is(timerAged)
+	return t != nil && t.is(timerCheckpointed)
 }
 
 // A transaction whose primary shard is down can keep more leases from expiring than one command takes.

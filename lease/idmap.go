@@ -121,14 +121,14 @@ func (m *idMap[V]) all() iter.Seq2[int64, *V] {
 	}
 }
 
-// home returns the slot at which the search for id starts.
-func (m *idMap[V]) home(id int64) int {
+// startSlot returns the slot at which the search for id starts.
+func (m *idMap[V]) startSlot(id int64) int {
 	return int(maphash.Comparable(m.seed, id) & uint64(len(m.slots)-1))
 }
 
 // slot returns the slot of id, or the free slot that it would take.
 func (m *idMap[V]) slot(id int64) int {
-	i := m.home(id)
+	i := m.startSlot(id)
 	for m.slots[i] != 0 && m.at(m.slots[i]-1).id != id {
 		i = (i + 1) & (len(m.slots) - 1)
 	}
@@ -139,7 +139,7 @@ func (m *idMap[V]) slot(id int64) int {
 func (m *idMap[V]) free(hole int) {
 	mask := len(m.slots) - 1
 	for i := (hole + 1) & mask; m.slots[i] != 0; i = (i + 1) & mask {
-		if home := m.home(m.at(m.slots[i] - 1).id); (i-home)&mask >= (i-hole)&mask {
+		if start := m.startSlot(m.at(m.slots[i] - 1).id); (i-start)&mask >= (i-hole)&mask {
 			m.slots[hole], hole = m.slots[i], i
 		}
 	}
@@ -150,7 +150,7 @@ func (m *idMap[V]) free(hole int) {
 func (m *idMap[V]) reindex(size int) {
 	m.slots, m.seed = make([]uint32, size), maphash.MakeSeed()
 	for pos := range m.n {
-		i := m.home(m.at(pos).id)
+		i := m.startSlot(m.at(pos).id)
 		for m.slots[i] != 0 {
 			i = (i + 1) & (size - 1)
 		}

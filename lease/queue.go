@@ -15,7 +15,7 @@ type queue struct {
 	timers *idMap[timer]
 	// heap is a binary min-heap. container/heap would allocate for each push and pop.
 	heap []uint32
-	kind int // slotEnd or slotAge
+	kind int // slotEnd or slotCheckpoint
 }
 
 const (

@@ -7,7 +7,7 @@ import (
 
 const (
 	slotEnd = iota
-	slotAge
+	slotCheckpoint
 	slotCount
 )
 
@@ -34,8 +34,8 @@ const (
 type timerFlag uint64
 
 const (
-	// timerAged says that the last checkpoint may still be in effect in the log.
-	timerAged timerFlag = 1 << (ttlBits + iota)
+	// timerCheckpointed says that the last checkpoint may still be in effect in the log.
+	timerCheckpointed timerFlag = 1 << (ttlBits + iota)
 	// timerEnding says that the lease's end is in flight or decided.
 	timerEnding
 	// timerInherited says that the lease is from an earlier term and has not been renewed in this
@@ -71,7 +71,7 @@ func (t *timer) mark() uint32 { return uint32(t.packed >> markShift) }
 // checkpointed records that the lease has a new checkpoint, which is or may be in the log.
 func (t *timer) checkpointed() {
 	t.packed += 1 << markShift
-	t.set(timerAged)
+	t.set(timerCheckpointed)
 	t.unset(timerRenewed)
 }
 
@@ -81,7 +81,7 @@ func (t *timer) nextCheckpoint() time.Duration {
 	if t.is(timerRenewed) {
 		return t.deadline - max(t.ttl()/2, t.ttl()-t.checkpointInterval())
 	}
-	return t.at[slotAge]
+	return t.at[slotCheckpoint]
 }
 
 // countdownCheckpoints is how often a long countdown is checkpointed. A leader change prolongs it by at most one interval.

@@ -17,7 +17,7 @@ func TestBytesPerLease(t *testing.T) {
 }
 
 func TestPackingShortensNoTTL(t *testing.T) {
-	const flags = timerAged | timerEnding | timerInherited | timerRenewed
+	const flags = timerCheckpointed | timerEnding | timerInherited | timerRenewed
 	for ttl, want := range map[int64]time.Duration{
 		-1: 0, 1: time.Second, 1 << 32: 1 << 32 * time.Second, 9e9: 9e9 * time.Second, 1 << ttlBits: math.MaxInt64, math.MaxInt64: math.MaxInt64,
 	} {

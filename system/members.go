@@ -36,13 +36,13 @@ type memberCommand struct {
 	ID       uint64   `json:"id,omitempty"`
 	PeerURLs []string `json:"peer_urls,omitempty"`
 	Learner  bool     `json:"learner,omitempty"`
-	// Instance is the joining node's data directory ID, and Version the highest cluster version that
+	// DataDirID is the joining node's data directory ID, and Version the highest cluster version that
 	// its binary supports.
-	Instance string `json:"instance,omitempty"`
-	Version  uint32 `json:"version,omitempty"`
-	// Judged is the ClusterRecord.Members that the change was validated against. The change is
+	DataDirID string `json:"instance,omitempty"`
+	Version   uint32 `json:"version,omitempty"`
+	// Validated is the ClusterRecord.Members that the change was validated against. The change is
 	// rejected if that has changed since. With 0, only the checks at apply time count.
-	Judged uint64 `json:"judged,omitempty"`
+	Validated uint64 `json:"judged,omitempty"`
 }
 
 // The reasons for rejecting a membership change. Most come from applying it. ErrNotStarted,
@@ -103,7 +103,7 @@ const membersChanged = "the cluster's members changed"
 
 func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	now := r.current()
-	if p.Judged != 0 && p.Judged != now.Cluster.Members {
+	if p.Validated != 0 && p.Validated != now.Cluster.Members {
 		return ErrMembersChanged.Error(), nil
 	}
 	n, known := now.Nodes[p.ID]
@@ -122,7 +122,7 @@ func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	case opAdd:
 		n = NodeRecord{ID: p.ID, PeerURLs: p.PeerURLs, Learner: p.Learner, Standby: s.Placement.SystemVoters != 0}
 	case opJoin:
-		n.Instance, n.Version = p.Instance, p.Version
+		n.Instance, n.Version = p.DataDirID, p.Version
 		r.addReplicas(s, n.ID)
 	case opPromote:
 		n.Learner = false
@@ -154,7 +154,7 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 		return ErrNotMember
 	case p.Op == opPromote && !n.Learner:
 		return ErrNotLearner
-	case p.Op == opJoin && n.Instance != "" && n.Instance != p.Instance:
+	case p.Op == opJoin && n.Instance != "" && n.Instance != p.DataDirID:
 		return ErrInstance
 	case p.Op == opJoin && n.Instance == "" && s.System.replicaOn(n.ID) != 0:
 		return ErrFirstMember

@@ -104,7 +104,7 @@ func (s *system) join(id uint64, learner bool) {
 	s.t.Helper()
 	urls := []string{fmt.Sprint(id)}
 	s.member(memberCommand{Op: opAdd, ID: id, PeerURLs: urls, Learner: learner}, nil)
-	s.member(memberCommand{Op: opJoin, PeerURLs: urls, Instance: urls[0], Version: Version}, nil)
+	s.member(memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: urls[0], Version: Version}, nil)
 }
 
 func TestFirstCopysets(t *testing.T) {

@@ -61,8 +61,8 @@ func (m *Mesh) secure(conn net.Conn) error {
 	return err
 }
 
-// judgeAddress returns the refusal of a caller whose certificate does not name its address, or nil.
-func (m *Mesh) judgeAddress(ctx context.Context, conn net.Conn, g *greeting) *decision {
+// checkAddress returns the refusal of a caller whose certificate does not name its address, or nil.
+func (m *Mesh) checkAddress(ctx context.Context, conn net.Conn, g *greeting) *decision {
 	cert, from := certifiedCaller(conn)
 	if cert == nil || m.cfg.Addresses == nil {
 		return nil

@@ -89,8 +89,8 @@ type challenge struct {
 type handshake struct {
 	conn   net.Conn
 	secret []byte
-	// said is the transcript: all bytes that both sides have sent, including proofs.
-	said []byte
+	// transcript is the transcript: all bytes that both sides have sent, including proofs.
+	transcript []byte
 }
 
 // send sends a message.
@@ -107,12 +107,12 @@ func (h *handshake) write(as role, v any) error {
 	if len(b) > maxGreeting {
 		return fmt.Errorf("%w: %d bytes in a handshake", ErrTooLarge, len(b))
 	}
-	from := len(h.said)
-	h.said = append(binary.BigEndian.AppendUint32(h.said, uint32(len(b))), b...) //nolint:gosec // checked above
+	from := len(h.transcript)
+	h.transcript = append(binary.BigEndian.AppendUint32(h.transcript, uint32(len(b))), b...) //nolint:gosec // checked above
 	if as != "" {
-		h.said = append(h.said, h.proof(as)...)
+		h.transcript = append(h.transcript, h.proof(as)...)
 	}
-	if _, err := h.conn.Write(h.said[from:]); err != nil {
+	if _, err := h.conn.Write(h.transcript[from:]); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
 	return nil
@@ -179,7 +179,7 @@ func (h *handshake) read(b []byte) error {
 	if _, err := io.ReadFull(h.conn, b); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
-	h.said = append(h.said, b...)
+	h.transcript = append(h.transcript, b...)
 	return nil
 }
 
@@ -188,7 +188,7 @@ func (h *handshake) proof(as role) []byte {
 	mac := hmac.New(sha256.New, h.secret)
 	mac.Write(binary.BigEndian.AppendUint32(nil, uint32(len(as)))) //nolint:gosec // a constant's length
 	mac.Write([]byte(as))
-	mac.Write(h.said)
+	mac.Write(h.transcript)
 	return mac.Sum(nil)
 }
 
@@ -210,7 +210,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 	if _, err := conn.Write([]byte(preface)); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}
-	o := opening{versions: spoken, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
+	o := opening{versions: supportedVersions, Node: m.cfg.Node, To: g.To, Nonce: nonce(), Guest: g.Join != nil && g.Join.GuestKey != nil}
 	if err := m.introduce(&o, keys); err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		return &RefusedError{Node: g.To, Kind: RefusedCluster, Text: anotherToken}
 	case c.Refused != "":
 		return &RefusedError{Node: g.To, Kind: c.Refused, Text: c.Text, Proved: true}
-	case spoken.common(versions{Protocol: c.Protocol}) != c.Protocol || c.Protocol == 0:
+	case supportedVersions.common(versions{Protocol: c.Protocol}) != c.Protocol || c.Protocol == 0:
 		return fmt.Errorf("%w: it requested version %d", errStream, c.Protocol)
 	case c.Node != g.To && g.To != 0: // a join request and a probe expect no particular node
 		return &RefusedError{Node: g.To, Kind: RefusedOther, Text: wrongNode(g.To, c.Node), Proved: true}
@@ -251,7 +251,7 @@ func (m *Mesh) call(conn net.Conn, g greeting) error {
 		g.Join.admission = v.Admission
 		return nil
 	}
-	if err := m.meet(g.To, &v); err != nil {
+	if err := m.checkDecision(g.To, &v); err != nil {
 		return err
 	}
 	return m.checkDialed(&g, v.Process)
@@ -283,8 +283,8 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 		g.key, join = fixedKey([]byte(guestSecret)), m.admitGuest
 	}
 	h.secret = g.key.secret(o.joins())
-	c := challenge{Protocol: spoken.common(o.versions), Node: m.cfg.Node, Nonce: nonce()}
-	refusal := m.judgeOpening(&o)
+	c := challenge{Protocol: supportedVersions.common(o.versions), Node: m.cfg.Node, Nonce: nonce()}
+	refusal := m.checkOpening(&o)
 	if refusal != nil {
 		c.Refused, c.Text = refusal.Refused, refusal.Text
 		return nil, errors.Join(notAdmitted(refusal), h.prove(asCalled, &c))
@@ -298,7 +298,7 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	}
 	refusal = &decision{Refused: RefusedCluster, Text: anotherToken}
 	if proved && g.key.Valid.Err() == nil {
-		refusal = m.judgeCaller(ctx, conn, &o, &g)
+		refusal = m.checkCaller(ctx, conn, &o, &g)
 	}
 	if refusal == nil && !m.enter(o.Node) {
 		refusal = &decision{Refused: RefusedOther, Text: fmt.Sprintf("it has more than %d streams", maxStreams)}
@@ -319,19 +319,19 @@ func (m *Mesh) answer(ctx context.Context, conn net.Conn) (*greeting, error) {
 	return &g, nil
 }
 
-// judgeCaller checks the caller's address before judge lets Config.Admit learn anything from it. A Probe is
-// exempt: judge always rejects it, and the kind of that refusal keeps the caller from creating a second cluster.
-// So is FindDuplicate, which judge always rejects too.
-func (m *Mesh) judgeCaller(ctx context.Context, conn net.Conn, o *opening, g *greeting) *decision {
+// checkCaller checks the caller's address before checkGreeting lets Config.Admit learn anything from
+// it. A Probe is exempt: checkGreeting always rejects it, and the kind of that refusal keeps the
+// caller from creating a second cluster. So is FindDuplicate, which is always rejected too.
+func (m *Mesh) checkCaller(ctx context.Context, conn net.Conn, o *opening, g *greeting) *decision {
 	if probe := o.To == 0 && g.Purpose != asksToJoin; !probe && (o.Node == 0 || o.Node != m.cfg.Node) {
-		if refusal := m.judgeAddress(ctx, conn, g); refusal != nil {
+		if refusal := m.checkAddress(ctx, conn, g); refusal != nil {
 			return refusal
 		}
 	}
-	if refusal := m.judge(o, g); refusal != nil {
+	if refusal := m.checkGreeting(o, g); refusal != nil {
 		return refusal
 	}
-	return m.judgeProcess(ctx, conn, g)
+	return m.checkProcess(ctx, conn, g)
 }
 
 // notAdmitted returns the error of a handshake that rejected the caller.

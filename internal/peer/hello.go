@@ -21,8 +21,8 @@ type versions struct {
 	Oldest   int `json:"oldest,omitempty"`
 }
 
-// spoken are the versions that this node supports.
-var spoken = versions{protocol, oldestProtocol}
+// supportedVersions are the versions that this node supports.
+var supportedVersions = versions{protocol, oldestProtocol}
 
 // common returns the newest version that both support, or 0 if there is none.
 func (v versions) common(other versions) int {
@@ -147,22 +147,22 @@ func refuse(kind RefusalKind, format string, args ...any) *decision {
 	return &decision{Refused: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// judgeOpening returns the refusal of a caller that is not authenticated yet, or nil if it may
+// checkOpening returns the refusal of a caller that is not authenticated yet, or nil if it may
 // continue.
-func (m *Mesh) judgeOpening(o *opening) *decision {
-	if spoken.common(o.versions) == 0 {
-		return refuse(RefusedOther, "it supports %v of the peer protocol, this node supports %v", o.versions, spoken)
+func (m *Mesh) checkOpening(o *opening) *decision {
+	if supportedVersions.common(o.versions) == 0 {
+		return refuse(RefusedOther, "it supports %v of the peer protocol, this node supports %v", o.versions, supportedVersions)
 	}
 	return nil
 }
 
-// judge returns the refusal of an authenticated caller's greeting, or nil to admit it. Probe
+// checkGreeting returns the refusal of an authenticated caller's greeting, or nil to admit it. Probe
 // depends on the order of the checks.
-func (m *Mesh) judge(o *opening, g *greeting) *decision {
+func (m *Mesh) checkGreeting(o *opening, g *greeting) *decision {
 	cluster := m.cfg.ClusterID()
 	switch {
 	case g.Purpose == asksToJoin:
-		return m.judgeJoining(o, g)
+		return m.checkJoining(o, g)
 	case g.Cluster != 0 && cluster != 0 && g.Cluster != cluster:
 		return refuse(RefusedCluster, "it belongs to cluster %x, this node to cluster %x", g.Cluster, cluster)
 	case o.To != m.cfg.Node:
@@ -170,12 +170,12 @@ func (m *Mesh) judge(o *opening, g *greeting) *decision {
 	case g.Node != o.Node:
 		return refuse(RefusedOther, "it identifies as both node %x and node %x", o.Node, g.Node)
 	case g.Node == m.cfg.Node:
-		return m.judgeSelf(g)
+		return m.checkSelf(g)
 	}
 	if err := m.cfg.Admit(g.Hello); err != nil {
 		return refuse(kindOf(err), "%v", err)
 	}
-	return m.fits(g)
+	return m.checkPurpose(g)
 }
 
 // kindOf returns the kind of a refusal.
@@ -189,8 +189,8 @@ func kindOf(err error) RefusalKind {
 	return RefusedOther
 }
 
-// fits returns a refusal if this node cannot serve the greeting's type of stream, or nil.
-func (m *Mesh) fits(g *greeting) *decision {
+// checkPurpose returns a refusal if this node cannot serve the greeting's type of stream, or nil.
+func (m *Mesh) checkPurpose(g *greeting) *decision {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch g.Purpose {
@@ -206,8 +206,8 @@ func (m *Mesh) fits(g *greeting) *decision {
 	return refuse(RefusedOther, "unknown stream purpose %q", g.Purpose)
 }
 
-// meet checks the authenticated decision of the node that was dialed.
-func (m *Mesh) meet(node uint64, v *decision) error {
+// checkDecision checks the authenticated decision of the node that was dialed.
+func (m *Mesh) checkDecision(node uint64, v *decision) error {
 	if v.Refused != "" {
 		return &RefusedError{Node: node, Kind: v.Refused, Text: v.Text, Proved: true}
 	}

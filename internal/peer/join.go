@@ -80,8 +80,8 @@ func (m *Mesh) serveJoin(ctx context.Context, conn net.Conn, g *greeting, join f
 	return join(ctx, j)
 }
 
-// judgeJoining returns the refusal of a join or status request, or nil if it may be served.
-func (m *Mesh) judgeJoining(o *opening, g *greeting) *decision {
+// checkJoining returns the refusal of a join or status request, or nil if it may be served.
+func (m *Mesh) checkJoining(o *opening, g *greeting) *decision {
 	switch status := g.Join != nil && g.Join.Status; {
 	case status && (m.cfg.Status == nil || o.Guest):
 		return refuse(RefusedOther, "a status request needs the token, and --initial-cluster-state=auto on both nodes")

@@ -23,7 +23,7 @@ type Probed struct {
 // Proved.
 //
 // Probe must also detect a cluster of an old release, which has no probe request. So it is a
-// handshake that every release rejects, in one of two ways: judge compares the cluster IDs first,
+// handshake that every release rejects, in one of two ways: checkGreeting compares the cluster IDs first,
 // and then finds that the caller expected no node.
 func Probe(ctx context.Context, cfg Config, urls []string, cluster uint64) (Probed, error) {
 	cfg.Node, cfg.Membership = 0, nil

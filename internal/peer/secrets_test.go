@@ -82,7 +82,7 @@ func TestKeyIsDroppedDuringAHandshake(t *testing.T) {
 	defer conn.Close()
 	io.WriteString(conn, preface)
 	h := &handshake{conn: conn, secret: []byte("secret")}
-	h.send(opening{versions: spoken, Node: 2, To: 1, Nonce: nonce()})
+	h.send(opening{versions: supportedVersions, Node: 2, To: 1, Nonce: nonce()})
 	if proved, err := h.receiveProved(asCalled, new(challenge)); !proved {
 		t.Fatalf("the node did not prove its current key: %v", err)
 	}

@@ -43,7 +43,7 @@ func TestOpeningOfALaterVersion(t *testing.T) {
 		if err := json.Unmarshal([]byte(text), &o); err != nil {
 			t.Fatal(err)
 		}
-		if refused := n.meshes[2].judgeOpening(&o); (refused == nil) != pass {
+		if refused := n.meshes[2].checkOpening(&o); (refused == nil) != pass {
 			t.Errorf("%s: %+v", text, refused)
 		}
 	}

@@ -46,23 +46,23 @@ func (s *placed) movable() bool {
 func (p *planning) balanceCopysets() bool {
 	shards, levels := make([]int, len(p.Copysets)), make([]float64, len(p.Copysets))
 	for _, s := range p.shards {
-		shards[s.home]++
+		shards[s.copyset]++
 	}
 	for i := range levels {
 		levels[i] = p.level(i)
 	}
 	var best *placed
-	var home int
+	var copyset int
 	var most float64
 	for _, s := range p.shards {
-		if !s.movable() || shards[s.home] == 1 {
+		if !s.movable() || shards[s.copyset] == 1 {
 			continue
 		}
 		total := s.weight * float64(p.Factor)
 		for i, set := range p.Copysets {
-			g := gain(levels[s.home], levels[i], total/float64(len(p.Copysets[s.home])), total/float64(len(set)))
+			g := gain(levels[s.copyset], levels[i], total/float64(len(p.Copysets[s.copyset])), total/float64(len(set)))
 			if g > most && !slices.ContainsFunc(set, s.reverses) {
-				best, home, most = s, i, g
+				best, copyset, most = s, i, g
 			}
 		}
 	}
@@ -70,8 +70,8 @@ func (p *planning) balanceCopysets() bool {
 		return false
 	}
 	best.reason = fmt.Sprintf("the copyset %s carries %.0f%% less per node than %s",
-		p.names(p.Copysets[home]), 100*(1-levels[home]/levels[best.home]), p.names(p.Copysets[best.home]))
-	p.assign(best, home)
+		p.names(p.Copysets[copyset]), 100*(1-levels[copyset]/levels[best.copyset]), p.names(p.Copysets[best.copyset]))
+	p.assign(best, copyset)
 	return true
 }
 
@@ -85,7 +85,7 @@ func (p *planning) balanceNodes() bool {
 		if !s.movable() {
 			continue
 		}
-		for _, b := range without(p.Copysets[s.home], s.target) {
+		for _, b := range without(p.Copysets[s.copyset], s.target) {
 			for _, a := range s.target {
 				g := gain(p.weight[a], p.weight[b], s.weight, s.weight)
 				if g > most && !s.reverses(b) && p.crowding(replaced(s.target, a, b)) <= p.crowding(s.target) {

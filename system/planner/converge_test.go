@@ -143,8 +143,8 @@ func (m *model) check() {
 	}
 	p := planning{Cluster: m.Cluster}
 	for _, s := range m.Shards {
-		home := slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return overlap(set, s.Holders) == m.Factor })
-		if home < 0 || len(s.Holders) != m.Factor || p.crowding(s.Holders) > p.crowding(plan.Copysets[home]) {
+		copyset := slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return overlap(set, s.Holders) == m.Factor })
+		if copyset < 0 || len(s.Holders) != m.Factor || p.crowding(s.Holders) > p.crowding(plan.Copysets[copyset]) {
 			m.t.Fatalf("shard %d is on %v, and the copysets are %v", s.ID, s.Holders, plan.Copysets)
 		}
 	}

@@ -66,9 +66,9 @@ type placed struct {
 	*Shard
 
 	weight float64
-	// home is the index of its copyset, and target the nodes that are to hold it.
-	home   int
-	target []uint64
+	// copyset is the index of its copyset, and target the nodes that are to hold it.
+	copyset int
+	target  []uint64
 	// reason is why target was changed for balance or for a merge.
 	reason string
 	// merging says that the shard is a source of the next merge.

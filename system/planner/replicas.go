@@ -11,20 +11,20 @@ func (p *planning) chooseTargets() {
 	// Shards that need no change go first, so that the others fill the remaining room.
 	var open []*placed
 	for _, s := range p.shards {
-		homes, holders := p.homes(s), s.after()
-		if len(homes) == 1 && len(holders) == p.Factor && overlap(holders, p.Copysets[homes[0]]) == p.Factor {
-			p.assign(s, homes[0])
+		closest, holders := p.closestCopysets(s), s.after()
+		if len(closest) == 1 && len(holders) == p.Factor && overlap(holders, p.Copysets[closest[0]]) == p.Factor {
+			p.assign(s, closest[0])
 		} else {
 			open = append(open, s)
 		}
 	}
 	for _, s := range open {
-		p.assign(s, slices.MinFunc(p.homes(s), func(a, b int) int { return cmp.Compare(p.level(a), p.level(b)) }))
+		p.assign(s, slices.MinFunc(p.closestCopysets(s), func(a, b int) int { return cmp.Compare(p.level(a), p.level(b)) }))
 	}
 }
 
-// homes returns the copysets that a shard is closest to.
-func (p *planning) homes(s *placed) (closest []int) {
+// closestCopysets returns the copysets that a shard is closest to.
+func (p *planning) closestCopysets(s *placed) (closest []int) {
 	holders := s.after()
 	// A shard changes its copyset one replica at a time. Its latest move shows the direction.
 	if from, to := p.copysetOf(s.Move.From), p.copysetOf(s.Move.To); !s.Move.Cancelled && !s.Move.Manual &&
@@ -56,11 +56,11 @@ func (p *planning) level(copyset int) (weight float64) {
 	return weight / float64(len(p.Copysets[copyset]))
 }
 
-// assign makes a copyset the home of a shard. The target is spread over zones first, keeps existing replicas
+// assign assigns a shard to a copyset. The target is spread over zones first, keeps existing replicas
 // second, and prefers light nodes third. A pinned shard keeps its usable replicas wherever they are.
-func (p *planning) assign(s *placed, home int) {
+func (p *planning) assign(s *placed, copyset int) {
 	p.retarget(s, nil)
-	holders, candidates := s.after(), p.Copysets[home]
+	holders, candidates := s.after(), p.Copysets[copyset]
 	var target []uint64
 	if s.pinned() {
 		if kept := without(holders, without(holders, p.usable)); len(kept) < p.Factor {
@@ -77,7 +77,7 @@ func (p *planning) assign(s *placed, home int) {
 		})
 		target, candidates = replaced(target, 0, best), replaced(candidates, best, 0)
 	}
-	s.home = home
+	s.copyset = copyset
 	p.retarget(s, target)
 }
 
@@ -185,7 +185,7 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 	with := replaced(s.Holders, 0, step.To)
 	step.From = slices.MinFunc(surplus, func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(p.sameZone(with, b), p.sameZone(with, a)),
-			cmp.Compare(rank(p.copysetOf(a) == s.home), rank(p.copysetOf(b) == s.home)), cmp.Compare(rank(a == s.Leader), rank(b == s.Leader)))
+			cmp.Compare(rank(p.copysetOf(a) == s.copyset), rank(p.copysetOf(b) == s.copyset)), cmp.Compare(rank(a == s.Leader), rank(b == s.Leader)))
 	})
 	spreads := p.crowding(s.target) < p.crowding(s.Holders)
 	switch {
@@ -193,10 +193,10 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 		step.Reason = s.reason
 	case step.To == 0:
 		step.Reason = fmt.Sprintf("the shard has %d replicas, and the replication factor is %d", len(s.Holders), p.Factor)
-	case p.copysetOf(step.From) == s.home || spreads:
+	case p.copysetOf(step.From) == s.copyset || spreads:
 		step.Reason = "the replicas can be spread over more zones"
 	default:
-		step.Reason = "the shard belongs on the copyset " + p.names(p.Copysets[s.home])
+		step.Reason = "the shard belongs on the copyset " + p.names(p.Copysets[s.copyset])
 	}
 	step.Wait = cmp.Or(when(!urgent || p.Resharding, p.unsettled()), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
 		when(s.reverses(step.To) && !spreads, "the step would reverse a recent move"))

@@ -44,7 +44,7 @@ func (p *planning) mergeable() (left, right *placed) {
 func (p *planning) colocate(left, right *placed) {
 	left.merging, right.merging = true, true
 	if !slices.Equal(left.target, right.target) {
-		right.home, right.reason = left.home, fmt.Sprintf("the shard is idle and will be merged with shard %d", left.ID)
+		right.copyset, right.reason = left.copyset, fmt.Sprintf("the shard is idle and will be merged with shard %d", left.ID)
 		p.retarget(right, left.target)
 	}
 }

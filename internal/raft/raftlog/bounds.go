@@ -94,7 +94,7 @@ func (b *bounds) admit(s *segment, m member, r *replica, index uint64) (bool, er
 		from, to := b.clip(m, index, index)
 		return from <= to, nil
 	case b.salvage && index > r.end() && index-r.end() >= b.room: // a lost frame installed a snapshot
-		r.cutBehind(0)
+		r.dropFrom(0)
 		fallthrough
 	case len(r.entries) == 0:
 		return true, b.reserve(index, index)

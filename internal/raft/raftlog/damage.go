@@ -95,7 +95,7 @@ func (l *Log) skip(err error, checkpoint bool) error {
 		if checkpoint && l.beforeGap != nil {
 			final = min(final, l.beforeGap[m])
 		}
-		r.cutBehind(final + 1)
+		r.dropFrom(final + 1)
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func TestSalvageAfterALostCheckpoint(t *testing.T) {
 	save(2, 2, 4<<10)
 	fill()
 	l.mu.Lock()
-	l.replicas[member{2, 1}].cutBehind(2)
+	l.replicas[member{2, 1}].dropFrom(2)
 	l.mu.Unlock()
 	fill() // its roll copies the replacement
 	copied := l.last().path

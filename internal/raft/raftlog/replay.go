@@ -154,7 +154,7 @@ func (l *Log) replay(c content, length int64, b *bounds) error {
 			continue
 		}
 		seen := make(map[member]bool)
-		if err := eachItem(f, func(i item) error { return l.takeIn(c.segment, i, seen, b) }); err != nil {
+		if err := eachItem(f, func(i item) error { return l.replayItem(c.segment, i, seen, b) }); err != nil {
 			return fmt.Errorf("read %s at offset %d: %w", c.path, c.end, err)
 		}
 		c.end, c.synced = f.next, max(c.synced, int64(min(f.synced, uint64(c.end))))
@@ -166,9 +166,9 @@ func (l *Log) replay(c content, length int64, b *bounds) error {
 	return nil
 }
 
-// takeIn applies one item of a segment. seen are the replicas that the frame's checkpoint has
+// replayItem applies one item of a segment. seen are the replicas that the frame's checkpoint has
 // listed so far.
-func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error {
+func (l *Log) replayItem(s *segment, i item, seen map[member]bool, b *bounds) error {
 	r := l.replicas[i.member]
 	if r == nil {
 		r = &replica{first: 1}
@@ -179,13 +179,13 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 	case kindCheckpoint:
 		for m, r := range l.replicas {
 			if !seen[m] {
-				r.cutBehind(0)
+				r.dropFrom(0)
 				delete(l.replicas, m)
 			}
 		}
 		return nil
 	case kindRemoved:
-		r.cutBehind(0)
+		r.dropFrom(0)
 		delete(l.replicas, i.member)
 		return nil
 	case kindRange:
@@ -218,7 +218,7 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 			r.install(ss)
 		}
 	case kindEntries, kindCopied:
-		if err := r.takeIn(s, i, b); err != nil {
+		if err := r.replayEntries(s, i, b); err != nil {
 			return err
 		}
 	default:
@@ -228,8 +228,8 @@ func (l *Log) takeIn(s *segment, i item, seen map[member]bool, b *bounds) error 
 	return nil
 }
 
-// takeIn records the positions of an item's entries.
-func (r *replica) takeIn(s *segment, i item, b *bounds) error {
+// replayEntries records the positions of an item's entries.
+func (r *replica) replayEntries(s *segment, i item, b *bounds) error {
 	next := uint64(0)
 	err := i.entries(func(index uint64, at int64, length uint32) error {
 		needed, err := b.admit(s, i.member, r, index)
@@ -240,7 +240,7 @@ func (r *replica) takeIn(s *segment, i item, b *bounds) error {
 		return err
 	})
 	if err == nil && next > 0 && i.kind == kindEntries {
-		r.cutBehind(next)
+		r.dropFrom(next)
 	}
 	return err
 }

@@ -72,8 +72,8 @@ func (p position) drop() {
 	}
 }
 
-// cutBehind drops the entries at and after an index.
-func (r *replica) cutBehind(index uint64) {
+// dropFrom drops the entries at and after an index.
+func (r *replica) dropFrom(index uint64) {
 	keep := min(max(index, r.first), r.end()) - r.first
 	for _, p := range r.entries[keep:] {
 		p.drop()
@@ -81,8 +81,8 @@ func (r *replica) cutBehind(index uint64) {
 	r.entries = r.entries[:keep]
 }
 
-// cutBefore drops the entries before an index.
-func (r *replica) cutBefore(index uint64) {
+// dropBefore drops the entries before an index.
+func (r *replica) dropBefore(index uint64) {
 	n := min(max(index, r.first), r.end()) - r.first
 	for _, p := range r.entries[:n] {
 		p.drop()
@@ -94,8 +94,8 @@ func (r *replica) cutBefore(index uint64) {
 // narrow drops the entries before first and after last. Entries in that range that have not been
 // seen yet get empty positions.
 func (r *replica) narrow(first, last uint64) {
-	r.cutBehind(last + 1)
-	r.cutBefore(first)
+	r.dropFrom(last + 1)
+	r.dropBefore(first)
 	if last < first {
 		return
 	}
@@ -105,7 +105,7 @@ func (r *replica) narrow(first, last uint64) {
 
 // install replaces all entries with a snapshot.
 func (r *replica) install(ss raftpb.Snapshot) {
-	r.cutBehind(0)
+	r.dropFrom(0)
 	r.first = ss.Index + 1
 	r.snapshot = clone(ss)
 }

@@ -124,7 +124,7 @@ func (l *Log) addEntries(r *replica, m member, entries []raftpb.Entry, base int6
 		r.put(entries[i].Index, position{segment: l.last(), at: base + int64(at), length: uint32(len(l.pending) - at)})
 	}
 	l.pending = endItem(l.pending, start)
-	r.cutBehind(entries[len(entries)-1].Index + 1)
+	r.dropFrom(entries[len(entries)-1].Index + 1)
 	return true
 }
 
@@ -155,7 +155,7 @@ func (l *Log) SaveBootstrapInfo(shardID, replicaID uint64, bootstrap raftpb.Boot
 func (l *Log) RemoveNodeData(shardID, replicaID uint64) error {
 	m := member{shardID, replicaID}
 	return l.change(func(b []byte) []byte {
-		l.at(m).cutBehind(0)
+		l.at(m).dropFrom(0)
 		delete(l.replicas, m)
 		return appendNumbers(b, kindRemoved, m)
 	})
@@ -165,7 +165,7 @@ func (l *Log) RemoveNodeData(shardID, replicaID uint64) error {
 func (l *Log) ImportSnapshot(ss raftpb.Snapshot, replicaID uint64) error {
 	m := member{ss.ShardID, replicaID}
 	return l.change(func(b []byte) []byte {
-		l.at(m).cutBehind(0)
+		l.at(m).dropFrom(0)
 		r := &replica{
 			bootstrap: &raftpb.Bootstrap{Join: true, Type: ss.Type}, state: raftpb.State{Term: ss.Term, Commit: ss.Index},
 		}
@@ -182,7 +182,7 @@ func (l *Log) RemoveEntriesTo(shardID, replicaID, index uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r := l.replicas[member{shardID, replicaID}]; r != nil {
-		r.cutBefore(index + 1)
+		r.dropBefore(index + 1)
 	}
 	return l.err
 }

@@ -1,0 +1,34 @@
+package system
+
+import "context"
+
+// kindAuthBarrier carries an authBarrierRecord, and authBarrierTag stores it.
+const (
+	kindAuthBarrier kind = 20
+	authBarrierTag  byte = 'f'
+)
+
+// authBarrierRecord is the stored form of State.Fenced.
+type authBarrierRecord struct {
+	Epoch uint64 `json:"epoch"`
+}
+
+// RecordFenced records that every data shard has an auth epoch barrier of at least epoch.
+func (c *Cluster) RecordFenced(ctx context.Context, epoch uint64) error {
+	_, err := c.propose(ctx, kindAuthBarrier, authBarrierRecord{epoch})
+	return err
+}
+
+func (r *run) authBarrier(p authBarrierRecord) {
+	if p.Epoch > r.current().Fenced {
+		r.change().Fenced = p.Epoch
+		r.out.set([]byte{stateTag, authBarrierTag}, p)
+	}
+}
+
+func (s *State) takeAuthBarrier(value []byte) error {
+	var p authBarrierRecord
+	err := decode(value, &p)
+	s.Fenced = p.Epoch
+	return err
+}
