@@ -196,7 +196,7 @@ func millis(ms int64) time.Duration {
 // Renew renews the lease of a held lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
-		l, err := s.locks.RenewLock(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
+		l, err := s.locks.Renew(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
 		if err != nil {
 			return nil, err
 		}
@@ -207,7 +207,7 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 // Release releases one hold of a lock.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
-		holds, err := s.locks.ReleaseHold(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
+		holds, err := s.locks.Release(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
 }
@@ -323,7 +323,7 @@ func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessio
 		if len(r.GetClientId()) > lock.MaxClient {
 			return nil, &lock.FieldError{Field: "client_id", Reason: "is too long"}
 		}
-		return sessionMessage(s.locks.OpenSessionFor(ctx, millis(r.GetTtlMs()), r.GetLockKey()))
+		return sessionMessage(s.locks.OpenSession(ctx, millis(r.GetTtlMs()), r.GetLockKey()))
 	})
 }
 

@@ -85,7 +85,7 @@ func (e *env) refused(a *acquiring, want error) {
 
 func (e *env) release(g *Grant) {
 	e.t.Helper()
-	check(e.t, e.Release(e.ctx(), g.Name, g.Client, g.Token, ""))
+	check(e.t, releaseError(e.Release(e.ctx(), g.Name, g.Client, g.Token, "")))
 }
 
 // leases returns how many leases there are.
@@ -197,10 +197,10 @@ func TestRenew(t *testing.T) {
 				t.Errorf("renewed by %+v: %v", wrong, err)
 			}
 		}
-		if err := e.Release(e.ctx(), "l", "b", g.Token, ""); !errors.Is(err, ErrNotHolder) {
+		if err := releaseError(e.Release(e.ctx(), "l", "b", g.Token, "")); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("released by another: %v", err)
 		}
-		if err := e.Release(e.ctx(), "l", "a", 1<<40, ""); !errors.Is(err, ErrNotHolder) {
+		if err := releaseError(e.Release(e.ctx(), "l", "a", 1<<40, "")); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("released by a token that was never given: %v", err)
 		}
 		e.waits(next)
@@ -229,7 +229,7 @@ func TestRepeatsAndReentrancy(t *testing.T) {
 		}
 		next := e.acquire(ask("b"))
 		for range 2 { // the same one: repeated
-			check(t, e.Release(e.ctx(), "l", "a", first.Token, "2"))
+			check(t, releaseError(e.Release(e.ctx(), "l", "a", first.Token, "2")))
 			e.waits(next)
 		}
 		e.release(first)
@@ -317,9 +317,9 @@ func TestNotGranted(t *testing.T) {
 // has its locks until it is closed or over.
 func TestSessions(t *testing.T) {
 	runBoth(t, func(e *env) {
-		one, err := e.OpenSession(e.ctx(), 10*time.Second)
+		one, err := e.OpenSession(e.ctx(), 10*time.Second, "")
 		check(t, err)
-		two, err := e.OpenSession(e.ctx(), 10*time.Second)
+		two, err := e.OpenSession(e.ctx(), 10*time.Second, "")
 		check(t, err)
 		in := func(s *Session, client string) *Request {
 			r := ask(client)
@@ -415,7 +415,7 @@ func TestSharedAndCallsOfEtcd(t *testing.T) {
 		e.unlock(held.Key)
 		e.granted(c)
 		// By a session that has the lock with others nobody has it alone.
-		s, err := e.OpenSession(e.ctx(), time.Minute)
+		s, err := e.OpenSession(e.ctx(), time.Minute, "")
 		check(t, err)
 		r := shared("d")
 		r.Session = s.ID
@@ -623,7 +623,7 @@ func randomModes(e *env, seed uint64) {
 				case 0: // its client is lost
 					_, err = e.router.LeaseRevoke(e.ctx(), &pb.LeaseRevokeRequest{ID: g.Lease})
 				default:
-					err = s.Release(e.ctx(), g.Name, client, g.Token, "")
+					err = releaseError(s.Release(e.ctx(), g.Name, client, g.Token, ""))
 				}
 				check(t, err)
 			}
@@ -673,7 +673,7 @@ func TestRandomRepeats(t *testing.T) {
 							delete(has, client)
 						}
 						mu.Unlock()
-						check(t, e.Release(e.ctx(), "l", client, g.Token, r.ID))
+						check(t, releaseError(e.Release(e.ctx(), "l", client, g.Token, r.ID)))
 					}
 				})
 			}

@@ -335,7 +335,7 @@ func TestUpgradeIsNoDeadlock(t *testing.T) {
 		n.granted(n.with(0, "a", "l", shared))
 		n.refused(n.on(1, "a", "l"), ErrOtherMode)
 		// A session may be what a former life of the client has left.
-		session, err := n.OpenSession(n.ctx(), time.Minute)
+		session, err := n.OpenSession(n.ctx(), time.Minute, "")
 		check(n.t, err)
 		n.granted(n.with(0, "b", "m", func(r *Request) { r.Session, r.TTL = session.ID, 0 }))
 		other := n.on(2, "c", "m")

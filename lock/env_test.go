@@ -452,3 +452,6 @@ func pause() {
 	time.Sleep(50 * time.Millisecond)
 	synctest.Wait()
 }
+
+// releaseError returns the error of a release.
+func releaseError(_ int, err error) error { return err }

@@ -61,7 +61,7 @@ func TestGrantRenewsUnlessItsLeaseIsFresh(t *testing.T) {
 
 func TestSessionLifeCountsFromBeforeTheCommand(t *testing.T) {
 	run(t, whole, func(e *env) {
-		session, err := e.OpenSession(e.ctx(), time.Minute)
+		session, err := e.OpenSession(e.ctx(), time.Minute, "")
 		check(e.t, err)
 		e.store = lateOutcomes{e.store, time.Second}
 		want := life(time.Now(), 60)

@@ -166,7 +166,7 @@ func TestWatch(t *testing.T) {
 		expect("asked", w, "queued c")
 		e.granted(e.acquire(ask("a")))
 		expect("asked again", w)
-		check(t, e.Release(e.ctx(), "l", "a", a.Token, ""))
+		check(t, releaseError(e.Release(e.ctx(), "l", "a", a.Token, "")))
 		expect("one of two released", w)
 		e.release(a)
 		expect("released", w, "released a", "granted b")

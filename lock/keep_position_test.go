@@ -72,7 +72,7 @@ func TestKilledWaiterBlocksNobodyForItsTTL(t *testing.T) {
 		"lock delay":                   func(_ *env, r *Request) { r.TTL, r.Delay = time.Hour, time.Hour },
 		"lock delay and a short lease": func(_ *env, r *Request) { r.TTL, r.Delay = 3*time.Second, time.Hour },
 		"session": func(e *env, r *Request) {
-			s, err := e.OpenSession(e.ctx(), time.Hour)
+			s, err := e.OpenSession(e.ctx(), time.Hour, "")
 			check(e.t, err)
 			r.TTL, r.Session = 0, s.ID
 		},
@@ -170,7 +170,7 @@ func TestKeepPositionNeedsARetryableRequest(t *testing.T) {
 func TestLockAdoptsAParkedEntry(t *testing.T) {
 	runAll(t, func(e *env) {
 		held, r := e.take(ask("a")), keeping("b")
-		s, err := e.OpenSession(e.ctx(), time.Hour)
+		s, err := e.OpenSession(e.ctx(), time.Hour, "")
 		check(t, err)
 		r.TTL, r.Session = 0, s.ID
 		e.hangUp(r)
@@ -193,7 +193,7 @@ func TestParkedEntryCannotBeRenewed(t *testing.T) {
 		e.release(held)
 		q, err := e.Get(e.ctx(), "l")
 		check(t, err)
-		if _, err := e.RenewLock(e.ctx(), "l", "b", q.Places[0].Token, 0); !errors.Is(err, ErrNotHolder) {
+		if _, err := e.Renew(e.ctx(), "l", "b", q.Places[0].Token, 0); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("a renewal promises a TTL to an entry that ends in seconds: %v", err)
 		}
 	})

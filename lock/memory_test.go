@@ -29,7 +29,7 @@ func TestQueuesWorkWithoutMemory(t *testing.T) {
 		grants := e.takeShared(longQueue/4, 0)
 		waiter := e.acquire(ask("b"))
 		for _, g := range grants {
-			_, err := e.RenewLock(e.ctx(), "l", "", g.Token, 0)
+			_, err := e.Renew(e.ctx(), "l", "", g.Token, 0)
 			check(e.t, err)
 		}
 		if used := e.memory.Usage().Used; used != before {
@@ -48,7 +48,7 @@ func TestQueryWithRoomRestoresTheEntries(t *testing.T) {
 		grants := e.takeShared(longQueue/4, 0)
 		e.keysRead.Store(0)
 		for _, g := range grants {
-			_, err := e.RenewLock(budget.WithClient(e.ctx(), budget.Client{Conn: "holder"}), "l", "", g.Token, 0)
+			_, err := e.Renew(budget.WithClient(e.ctx(), budget.Client{Conn: "holder"}), "l", "", g.Token, 0)
 			check(e.t, err)
 		}
 		e.readsAtMost(1, "renewals")
@@ -118,10 +118,10 @@ func TestHolderOfAnOversizedQueueRenews(t *testing.T) {
 		waiting := e.queue().Waiters()[0].Token
 		e.store = oversized{e.store}
 		urgent := budget.WithUrgent(e.ctx())
-		if _, err := e.RenewLock(urgent, "l", "b", waiting, 0); !errors.Is(err, ErrNotHolder) {
+		if _, err := e.Renew(urgent, "l", "b", waiting, 0); !errors.Is(err, ErrNotHolder) {
 			e.t.Errorf("renewal of the waiter: %v", err)
 		}
-		_, err := e.RenewLock(urgent, "l", "a", held.Token, 0)
+		_, err := e.Renew(urgent, "l", "a", held.Token, 0)
 		check(e.t, err)
 		check(e.t, e.ForceRelease(urgent, "l", held.Token, ""))
 		e.granted(waiter)

@@ -157,7 +157,7 @@ func (s *schedule) acquiring(node int, r Request, more ...string) func(context.C
 func (s *schedule) releasing(node int, g *Grant, request string) func(context.Context) {
 	return func(ctx context.Context) {
 		s.giveUp(ctx, modelGrant{g.Name, g.Client, request, g.Token}, func() error {
-			return s.nodes[node].Release(ctx, g.Name, g.Client, g.Token, request)
+			return releaseError(s.nodes[node].Release(ctx, g.Name, g.Client, g.Token, request))
 		})
 	}
 }

@@ -342,7 +342,7 @@ func TestWaitersOutliveAReadTimeout(t *testing.T) {
 
 func TestUnlockAndResignEndTheHoldsOfTheLockAPI(t *testing.T) {
 	runBoth(t, func(e *env) {
-		s, err := e.OpenSession(e.ctx(), time.Hour)
+		s, err := e.OpenSession(e.ctx(), time.Hour, "")
 		check(e.t, err)
 		for _, resign := range []bool{false, true} {
 			g := e.take(&Request{Name: "l", Client: "a", Session: s.ID})

@@ -51,8 +51,8 @@ func (p *Prepared) Finish(ctx context.Context) ([]*Grant, error) {
 	return p.ticket.run(ctx, []string{p.ticket.name})
 }
 
-// PrepareRelease returns the first command of ReleaseHold, which no quota applies to. If the command applies, the release is
-// complete and holds are left. If it has no effect or is nil, the caller must call ReleaseHold.
+// PrepareRelease returns the first command of Release, which no quota applies to. If the command applies, the release is
+// complete and holds are left. If it has no effect or is nil, the caller must call Release.
 func (s *Service) PrepareRelease(ctx context.Context, name, client string, token int64, request string) (c *lockcmd.Command, holds int) {
 	if checkRelease(name, client, token, request) != nil {
 		return nil, 0

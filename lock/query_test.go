@@ -74,7 +74,7 @@ func TestSharedHoldersDoNotReadTheQueue(t *testing.T) {
 			grants := e.takeShared(longQueue, wait)
 			e.readsAtMost(2, "acquires")
 			for _, g := range grants {
-				_, err := e.RenewLock(e.ctx(), "l", "", g.Token, 0)
+				_, err := e.Renew(e.ctx(), "l", "", g.Token, 0)
 				check(e.t, err)
 				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || len(holders) != longQueue {
 					e.t.Fatalf("valid %v with %d holders: %v", valid, len(holders), err)
@@ -167,7 +167,7 @@ func TestQueriesBypassAStalledTracker(t *testing.T) {
 		if valid, _, err := e.Validate(e.ctx(), "l", grants[0].Token); valid || err != nil {
 			e.t.Errorf("a released lock: valid %v, %v", valid, err)
 		}
-		_, err := e.RenewLock(e.ctx(), "l", "", grants[len(grants)-1].Token, 0)
+		_, err := e.Renew(e.ctx(), "l", "", grants[len(grants)-1].Token, 0)
 		check(e.t, err)
 	})
 }

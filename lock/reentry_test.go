@@ -17,7 +17,7 @@ func TestReentryWithTheSessionOfTheGrant(t *testing.T) {
 					}
 				}
 				e.queued("l", 1)
-				check(e.t, e.Release(e.ctx(), "l", client, outer.Token, r.ID))
+				check(e.t, releaseError(e.Release(e.ctx(), "l", client, outer.Token, r.ID)))
 				r.Client, r.Wait = "other", min(wait, time.Second)
 				e.notGranted(r)
 				e.holds(outer, true)

@@ -16,16 +16,10 @@ var (
 	ErrUnknownRequest = errors.New("lock: the request has no hold on this lock")
 )
 
-// Release is ReleaseHold without the count.
-func (s *Service) Release(ctx context.Context, name, client string, token int64, request string) error {
-	_, err := s.ReleaseHold(ctx, name, client, token, request)
-	return err
-}
-
-// ReleaseHold releases the hold of a request, or the newest hold if request is empty, and returns the
+// Release releases the hold of a request, or the newest hold if request is empty, and returns the
 // number of holds left. The last hold frees the lock. Releasing a lock that was already released or has
 // expired succeeds and changes nothing.
-func (s *Service) ReleaseHold(ctx context.Context, name, client string, token int64, request string) (holds int, err error) {
+func (s *Service) Release(ctx context.Context, name, client string, token int64, request string) (holds int, err error) {
 	if err := checkRelease(name, client, token, request); err != nil {
 		return 0, err
 	}

@@ -42,7 +42,7 @@ func TestReleaseByAStaleNode(t *testing.T) {
 		}
 		// The last acquire is the second one, of which the node does not know.
 		e.stale = old
-		check(t, e.Release(e.ctx(), "l", "a", first.Token, ""))
+		check(t, releaseError(e.Release(e.ctx(), "l", "a", first.Token, "")))
 		e.stale = nil
 		third := e.granted(e.acquire(&Request{Name: "l", Client: "a", ID: "1", TTL: ask("a").TTL}))
 		if third.Holds != 1 || third.Token != first.Token {
@@ -52,8 +52,8 @@ func TestReleaseByAStaleNode(t *testing.T) {
 		// Another has it by now.
 		other := e.granted(e.acquire(ask("b")))
 		e.stale = old
-		check(t, e.Release(e.ctx(), "l", "a", first.Token, ""))
-		if err := e.Release(e.ctx(), "l", "a", other.Token, ""); !errors.Is(err, ErrNotHolder) {
+		check(t, releaseError(e.Release(e.ctx(), "l", "a", first.Token, "")))
+		if err := releaseError(e.Release(e.ctx(), "l", "a", other.Token, "")); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("released another's lock: %v", err)
 		}
 		e.stale = nil

@@ -74,11 +74,11 @@ func TestLockOnTheLeaseOfAnother(t *testing.T) {
 func TestReleaseByRequestIsIdempotent(t *testing.T) {
 	runAll(t, func(e *env) {
 		outer, inner := e.take(ask("a")), e.take(ask("a"))
-		if _, err := e.ReleaseHold(e.ctx(), "l", "a", outer.Token, "unknown"); !errors.Is(err, ErrUnknownRequest) {
+		if _, err := e.Release(e.ctx(), "l", "a", outer.Token, "unknown"); !errors.Is(err, ErrUnknownRequest) {
 			e.t.Errorf("the release of an unknown request: %v", err)
 		}
 		for i, g := range []*Grant{inner, inner, outer, outer} {
-			holds, err := e.ReleaseHold(e.ctx(), "l", "a", g.Token, g.Request)
+			holds, err := e.Release(e.ctx(), "l", "a", g.Token, g.Request)
 			if err != nil || holds != 1-i/2 {
 				e.t.Fatalf("release %d: %d holds, %v", i, holds, err)
 			}
@@ -217,7 +217,7 @@ func TestAcquireNeverMovesAHeldLock(t *testing.T) {
 			runAll(t, func(e *env) {
 				r := &Request{Name: "l", Client: "a", ID: "1", TTL: 20 * time.Second}
 				g := e.take(r)
-				lease, err := e.RenewLock(e.ctx(), "l", "a", g.Token, 10*time.Second)
+				lease, err := e.Renew(e.ctx(), "l", "a", g.Token, 10*time.Second)
 				check(e.t, err)
 				for _, other := range []string{"a", "z"} { // a lease that spans shards cannot be resized
 					e.take(&Request{Name: other, Session: lease.ID})
@@ -252,13 +252,13 @@ func TestUnknownRequestReleasesNoOtherEntry(t *testing.T) {
 		e.refused(parked, ErrClosed)
 		tokens := map[string]int64{"": recipe.Token, "b": e.queue().Waiters()[0].Token}
 		for client, token := range tokens {
-			if err := e.Release(e.ctx(), "l", client, token, "unknown"); !errors.Is(err, ErrUnknownRequest) {
+			if err := releaseError(e.Release(e.ctx(), "l", client, token, "unknown")); !errors.Is(err, ErrUnknownRequest) {
 				e.t.Errorf("client %q: %v", client, err)
 			}
 		}
 		e.queued("l", 2)
-		check(e.t, e.Release(e.ctx(), "l", "b", tokens["b"], "1"))
-		check(e.t, e.Release(e.ctx(), "l", "", tokens[""], ""))
+		check(e.t, releaseError(e.Release(e.ctx(), "l", "b", tokens["b"], "1")))
+		check(e.t, releaseError(e.Release(e.ctx(), "l", "", tokens[""], "")))
 		e.queued("l", 0)
 	})
 }

@@ -21,14 +21,9 @@ type Session struct {
 // ErrNoSession is returned for a session that is not there any more.
 var ErrNoSession = errors.New("lock: there is no such session")
 
-// OpenSession grants a session.
-func (s *Service) OpenSession(ctx context.Context, ttl time.Duration) (*Session, error) {
-	return s.OpenSessionFor(ctx, ttl, "")
-}
-
-// OpenSessionFor grants a session on the shard of the named lock, so that acquiring that lock involves no
+// OpenSession grants a session on the shard of the named lock, so that acquiring that lock involves no
 // other shard. An empty name leaves the shard to the store.
-func (s *Service) OpenSessionFor(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
+func (s *Service) OpenSession(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
 	if len(name) > MaxName {
 		return nil, tooLong("lock_key", MaxName)
 	}

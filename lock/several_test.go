@@ -103,7 +103,7 @@ func TestSeveralLocksAreTakenInOneOrder(t *testing.T) {
 					check(t, err)
 					time.Sleep(10 * time.Millisecond)
 					for _, g := range grants {
-						check(t, e.Release(e.ctx(), g.Name, g.Client, g.Token, ""))
+						check(t, releaseError(e.Release(e.ctx(), g.Name, g.Client, g.Token, "")))
 					}
 				}
 			})

@@ -27,7 +27,7 @@ func (w *workload) outliveGrants(rnd *rand.Rand, checked *calls) {
 		}
 		locks, name := p.locks(), fmt.Sprint(directory, rnd.Uint64())
 		if session == nil {
-			session, _ = locks.OpenSessionFor(p.ctx, 2*time.Second, name)
+			session, _ = locks.OpenSession(p.ctx, 2*time.Second, name)
 		} else if g, err := locks.Acquire(p.ctx, &lock.Request{Name: name, Session: session.ID}); err == nil && !p.dead.Load() {
 			last = g
 		}

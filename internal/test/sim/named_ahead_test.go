@@ -142,7 +142,7 @@ func (c *cluster) secondInLine(node uint64, ids []int64) (first inLine, second *
 // takeFromSecond has the first release the lock, ends the session of the second, and has the third take it.
 func (c *cluster) takeFromSecond(first inLine, second int64, third inLine) {
 	t := c.tb
-	if err := first.locks.Release(t.Context(), "a", "", first.grant.Token, ""); err != nil {
+	if err := releaseError(first.locks.Release(t.Context(), "a", "", first.grant.Token, "")); err != nil {
 		t.Fatal(err)
 	}
 	c.node(1).revoke(t, second)
@@ -175,7 +175,7 @@ func TestLockGoesRoundAskedAhead(t *testing.T) {
 			}
 			last = g.Token
 			time.Sleep(20 * time.Millisecond)
-			if err := services[i%nodes].Release(t.Context(), "a", "", g.Token, ""); err != nil {
+			if err := releaseError(services[i%nodes].Release(t.Context(), "a", "", g.Token, "")); err != nil {
 				t.Fatal(err)
 			}
 		}

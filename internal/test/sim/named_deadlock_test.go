@@ -142,7 +142,7 @@ func (w *worker) under(ctx context.Context, names []string) {
 	time.Sleep(time.Duration(w.rnd.IntN(500)) * time.Millisecond)
 	w.under(ctx, names[1:])
 	w.seen.end(w.name, has, r.Name)
-	w.insist(func() error { return w.any().Release(ctx, r.Name, w.name, token, r.ID) })
+	w.insist(func() error { return releaseError(w.any().Release(ctx, r.Name, w.name, token, r.ID)) })
 }
 
 // insist calls fn until it succeeds.

@@ -100,7 +100,7 @@ func TestKeepAliveRenewsTheLockDelay(t *testing.T) {
 		if c.homeOf(g.Lease) != shardB {
 			return // a resize would move the lock to new leases
 		}
-		if _, err := locks.RenewLock(one.as(c.tb, auth.Root), "b/lock", "c", g.Token, 4*time.Second); err != nil {
+		if _, err := locks.Renew(one.as(c.tb, auth.Root), "b/lock", "c", g.Token, 4*time.Second); err != nil {
 			c.tb.Fatal(err)
 		}
 		one.keepAlive(c.tb, auth.Root, g.Lease, 12*time.Second)

@@ -262,9 +262,12 @@ func (l *lockClient) turn(ctx context.Context) {
 		l.turns.begin(l.name, g.Token, g.Holds)
 		time.Sleep(time.Duration(l.rnd.IntN(1000)) * time.Millisecond)
 		l.turns.end()
-		for l.any().Release(ctx, "a", l.name, g.Token, r.ID) != nil {
+		for releaseError(l.any().Release(ctx, "a", l.name, g.Token, r.ID)) != nil {
 			time.Sleep(100 * time.Millisecond)
 		}
 		return
 	}
 }
+
+// releaseError returns the error of a release.
+func releaseError(_ int, err error) error { return err }

@@ -77,7 +77,7 @@ func TestRenewalsPassUnrelatedCommands(t *testing.T) {
 			if resp := must(c.tb, p.renewingLease(u, id)); resp.TTL != 3 {
 				c.tb.Fatalf("the lease is gone: %v", resp)
 			}
-			if _, err := locks.RenewLock(u, "a/lock", "c", g.Token, 0); err != nil {
+			if _, err := locks.Renew(u, "a/lock", "c", g.Token, 0); err != nil {
 				c.tb.Fatal(err)
 			}
 			time.Sleep(2 * time.Second) // long enough for a checkpoint
@@ -250,7 +250,7 @@ func TestLockRenewalWaitsForTheDeletionOfItsEntry(t *testing.T) {
 		if _, err := c.node(1).router.DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")}); err != nil {
 			c.tb.Fatal(err)
 		}
-		renewal := blocks(c.tb, "the renewal", meanwhile(func() (any, error) { return locks.RenewLock(c.ctx, "a/lock", "c", g.Token, 0) }))
+		renewal := blocks(c.tb, "the renewal", meanwhile(func() (any, error) { return locks.Renew(c.ctx, "a/lock", "c", g.Token, 0) }))
 		resume()
 		if _, err := renewal.wait(); !errors.Is(err, lock.ErrNotHolder) {
 			c.tb.Errorf("got %v, want ErrNotHolder", err)

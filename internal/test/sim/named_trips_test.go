@@ -18,7 +18,7 @@ func TestRoundTripsOfAnAcquire(t *testing.T) {
 		c.net.setFar(oneWay)
 		for _, node := range []uint64{1, 2, 6} {
 			locks := c.at(node).locks()
-			session, err := locks.OpenSessionFor(c.ctx, time.Hour, "a")
+			session, err := locks.OpenSession(c.ctx, time.Hour, "a")
 			if err != nil {
 				c.tb.Fatal(err)
 			}
