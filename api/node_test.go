@@ -546,8 +546,11 @@ func (n *node) MoveLeader(ctx context.Context, member uint64) error {
 	return nil
 }
 
-func (n *node) WriteSnapshot(ctx context.Context, w io.Writer, _ backup.Sizer) error {
+func (n *node) WriteSnapshot(ctx context.Context, w io.Writer, sizer backup.Sizer) error {
 	if err := n.enter(ctx); err != nil {
+		return err
+	}
+	if err := sizer.Announce(int64(len(n.backup))); err != nil {
 		return err
 	}
 	_, err := w.Write(n.backup)

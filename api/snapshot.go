@@ -84,12 +84,11 @@ func sendSnapshot(send func(*pb.SnapshotResponse) error, admit func() error, wri
 	return send(&pb.SnapshotResponse{Blob: sum.Sum(nil), Version: ClusterVersion})
 }
 
-// snapshotWriter cuts a backup into responses. Each response says how many bytes remain, so a
-// backup whose size is not announced is buffered in memory.
+// snapshotWriter cuts a backup into responses. Each response says how many bytes remain, so the size must
+// be announced first.
 type snapshotWriter struct {
 	admit func() error
-	// announced is set once the backup's size, without padding, is known.
-	announced           bool
+	// size is without padding.
 	size, written, sent int64
 	buf                 []byte
 	// slack is how much longer a send may wait for a slow client before the backup is aborted.
@@ -120,7 +119,7 @@ func (w *snapshotWriter) Announce(size int64) error {
 	if w.sent > 0 {
 		return errBackupSize
 	}
-	w.announced, w.size = true, size
+	w.size = size
 	return w.admit()
 }
 
@@ -128,10 +127,7 @@ func (w *snapshotWriter) Announce(size int64) error {
 func (w *snapshotWriter) Write(p []byte) (int, error) {
 	w.buf = append(w.buf, p...)
 	w.written += int64(len(p))
-	switch {
-	case !w.announced:
-		return len(p), nil
-	case w.written > w.size:
+	if w.written > w.size {
 		return 0, errBackupSize
 	}
 	return len(p), w.flush(snapshotChunk)
@@ -139,11 +135,6 @@ func (w *snapshotWriter) Write(p []byte) (int, error) {
 
 // finish pads the backup and sends the rest.
 func (w *snapshotWriter) finish() error {
-	if !w.announced {
-		if err := w.Announce(w.written); err != nil {
-			return err
-		}
-	}
 	if w.written != w.size {
 		return errBackupSize
 	}
