@@ -14,7 +14,7 @@ import (
 )
 
 // ResponseMeterKey is the context key of a *budget.Meter. A call whose response has the keys that it reads must provide
-// one, and release it after sending. The value may be a nil pointer.
+// one, and release it after sending. Any other call provides nil.
 type ResponseMeterKey struct{}
 
 // metered runs call and charges its result to a memory budget. If memory is short, it waits and retries. Memory for a client's
