@@ -27,9 +27,9 @@ func (c *countedUsers) Users(ctx context.Context) (*auth.State, error) {
 	return c.Auth.Users(ctx)
 }
 
-func (c *countedUsers) ProveUsers(ctx context.Context, users *auth.State) error {
+func (c *countedUsers) ConfirmUnchanged(ctx context.Context, users *auth.State) error {
 	c.calls.Add(1)
-	return c.Auth.ProveUsers(ctx, users)
+	return c.Auth.ConfirmUnchanged(ctx, users)
 }
 
 func (c *countedUsers) ConfirmUsers(ctx context.Context) (*auth.State, error) {

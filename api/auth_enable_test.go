@@ -37,20 +37,20 @@ func (l *laggingUsers) Users(ctx context.Context) (*auth.State, error) {
 	return auth.New(), nil
 }
 
-func (l *laggingUsers) ProveUsers(ctx context.Context, users *auth.State) error {
+func (l *laggingUsers) ConfirmUnchanged(ctx context.Context, users *auth.State) error {
 	if known, _ := l.Users(ctx); known.Epoch > users.Epoch {
 		return router.ErrOutdated
 	}
 	return nil
 }
 
-func (l *laggingUsers) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+func (l *laggingUsers) ConfirmAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
 	if l.paused.Load() {
 		<-ctx.Done()
 		return false, ctx.Err()
 	}
 	if l.leaderless.Load() {
-		return false, l.ProveUsers(ctx, users)
+		return false, l.ConfirmUnchanged(ctx, users)
 	}
 	if newest, _ := l.Auth.Users(ctx); newest.Epoch > users.Epoch {
 		return false, router.ErrOutdated

@@ -100,6 +100,6 @@ func (s *electionService) Resign(
 }
 
 // entryOf returns the queue entry that a leader key identifies.
-func entryOf(k *v3electionpb.LeaderKey) lock.Place {
-	return lock.Place{Key: string(k.GetKey()), Token: k.GetRev(), Lease: k.GetLease()}
+func entryOf(k *v3electionpb.LeaderKey) lock.EntryRef {
+	return lock.EntryRef{Key: string(k.GetKey()), Token: k.GetRev(), Lease: k.GetLease()}
 }

@@ -36,7 +36,7 @@ func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *
 	err = s.etcdLocks.run(ctx, apierr.ErrLockLost, func(waiting context.Context) error {
 		began := time.Now()
 		held, err := s.etcdLocks.locks.Lock(keyspace.KeepLogin(waiting), r.GetName(), r.GetLease())
-		s.measureLock(waiting, began, held.Place, err)
+		s.measureLock(waiting, began, held.EntryRef, err)
 		if err != nil {
 			return err
 		}

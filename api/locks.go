@@ -156,7 +156,7 @@ func (s *locksService) acquired(
 
 // delay returns the remaining time and the token of a former holder's lock delay and minimum hold, or zeros.
 func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int64, err error) {
-	for _, p := range []*lock.Place{q.Delayed, q.Minimum} {
+	for _, p := range []*lock.EntryRef{q.Delayed, q.Minimum} {
 		if p != nil {
 			left, err := s.locks.Remaining(ctx, *p)
 			if err != nil {
@@ -241,7 +241,7 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		g.SetLimit(remainingAtATime)
 		for i, h := range q.Holders() {
 			g.Go(func() error {
-				left, err := s.locks.Remaining(ctx, h.Place)
+				left, err := s.locks.Remaining(ctx, h.EntryRef)
 				l.Holders[i].RemainingMs = left.Milliseconds()
 				if hold, ok := h.HoldKey(); ok && err == nil {
 					left, err = s.locks.Remaining(ctx, hold)
@@ -295,7 +295,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 			for i := range events {
 				ev := &events[i]
 				resp.Events = append(resp.Events, &latchkeyv1.LockEvent{
-					Kind: eventKinds[ev.Kind], Place: s.entryMessage(&ev.Place, &ev.Entry), Reason: ev.Reason, AgeMs: ageMs,
+					Kind: eventKinds[ev.Kind], Place: s.entryMessage(&ev.EntryRef, &ev.Entry), Reason: ev.Reason, AgeMs: ageMs,
 				})
 			}
 			return stream.Send(resp)

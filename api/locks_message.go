@@ -54,12 +54,12 @@ func sessionMessage(session *lock.Session, err error) (*latchkeyv1.Session, erro
 func (s *locksService) entryMessages(standings []lock.Standing) []*latchkeyv1.Place {
 	messages := make([]*latchkeyv1.Place, len(standings))
 	for i := range standings {
-		messages[i] = s.entryMessage(&standings[i].Place, &standings[i].Entry)
+		messages[i] = s.entryMessage(&standings[i].EntryRef, &standings[i].Entry)
 	}
 	return messages
 }
 
-func (s *locksService) entryMessage(p *lock.Place, e *lock.Entry) *latchkeyv1.Place {
+func (s *locksService) entryMessage(p *lock.EntryRef, e *lock.Entry) *latchkeyv1.Place {
 	return &latchkeyv1.Place{
 		ClientId: e.Client, FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
 		Permits: int32(e.Permits), Of: int32(e.Of), Holds: int32(len(e.Calls)),

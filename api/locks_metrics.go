@@ -29,7 +29,7 @@ func (s *locksService) measureAcquire(ctx context.Context, r *latchkeyv1.Acquire
 }
 
 // measureLock records the result of etcd's Lock RPC.
-func (s *lockService) measureLock(ctx context.Context, began time.Time, held lock.Place, err error) {
+func (s *lockService) measureLock(ctx context.Context, began time.Time, held lock.EntryRef, err error) {
 	s.metrics.Acquire(outcomeOf(ctx, err), began)
 	if err == nil {
 		s.metrics.Held(held.Lease, held.Key, held.Token)

@@ -79,7 +79,7 @@ type node struct {
 	lost atomic.Pointer[lostHistory]
 	// blind makes all ranges fail.
 	blind atomic.Bool
-	// proving, if set, replaces ProveUsers. confirming runs before ConfirmUsers, and unconfirmed, if set, is its error.
+	// proving, if set, replaces ConfirmUnchanged. confirming runs before ConfirmUsers, and unconfirmed, if set, is its error.
 	proving     func(context.Context, *auth.State) error
 	confirming  func()
 	unconfirmed error
@@ -335,7 +335,7 @@ func (n *node) Users(context.Context) (*auth.State, error) {
 	return n.users, nil
 }
 
-func (n *node) ProveUsers(ctx context.Context, users *auth.State) error {
+func (n *node) ConfirmUnchanged(ctx context.Context, users *auth.State) error {
 	n.mu.Lock()
 	proving := n.proving
 	n.mu.Unlock()
@@ -345,8 +345,8 @@ func (n *node) ProveUsers(ctx context.Context, users *auth.State) error {
 	return proving(ctx, users)
 }
 
-func (n *node) ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
-	return true, n.ProveUsers(ctx, users)
+func (n *node) ConfirmAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error) {
+	return true, n.ConfirmUnchanged(ctx, users)
 }
 
 func (n *node) KnownAuthEpoch() uint64 {

@@ -36,7 +36,7 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Holder, error) {
 	q.Advance(func(*queue.Key) {})
 	var holders []Holder
 	for _, kv := range entries {
-		if key := q.Get(string(kv.Key)); !key.Holds || key.Guards {
+		if key := q.Get(string(kv.Key)); !key.Holds || key.Auxiliary {
 			continue
 		}
 		e := queue.EntryOf(kv)
@@ -76,7 +76,7 @@ func (c *Client) leader(ctx context.Context, election string) (_ Leader, rev int
 		return Leader{}, 0, err
 	}
 	for _, kv := range resp.Kvs {
-		if kv.CreateRevision == resp.Kvs[0].CreateRevision && !queue.EntryOf(kv).Guards {
+		if kv.CreateRevision == resp.Kvs[0].CreateRevision && !queue.EntryOf(kv).Auxiliary {
 			return Leader{Key: string(kv.Key), Value: string(kv.Value), Token: fence.Token(kv.CreateRevision)}, resp.Header.Revision, nil
 		}
 	}

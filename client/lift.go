@@ -121,7 +121,7 @@ func (sl *slot) liftMinimums(ctx context.Context) error {
 		return err
 	}
 	for _, kv := range resp.Kvs {
-		if queue.IsEntry(sl.name+"/", kv) && queue.EntryOf(kv).Guards && sl.undelivered(kv.CreateRevision) {
+		if queue.IsEntry(sl.name+"/", kv) && queue.EntryOf(kv).Auxiliary && sl.undelivered(kv.CreateRevision) {
 			err = errors.Join(err, sl.s.c.removeBy(ctx, string(kv.Key), kv.CreateRevision, time.Time{}))
 		}
 	}

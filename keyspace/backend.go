@@ -67,10 +67,10 @@ type Watches interface {
 type Auth interface {
 	// Users returns the state that this node knows. Afterwards no request passes that was checked against an older one.
 	Users(ctx context.Context) (*auth.State, error)
-	// ProveUsers returns router.ErrOutdated unless a state from Users is still the newest.
-	ProveUsers(ctx context.Context, users *auth.State) error
-	// ProveAuthDisabled is ProveUsers for a state with auth disabled. proved is false if no leader has responded.
-	ProveAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
+	// ConfirmUnchanged returns router.ErrOutdated unless a state from Users is still the newest.
+	ConfirmUnchanged(ctx context.Context, users *auth.State) error
+	// ConfirmAuthDisabled is ConfirmUnchanged for a state with auth disabled. proved is false if no leader has responded.
+	ConfirmAuthDisabled(ctx context.Context, users *auth.State) (proved bool, err error)
 	// KnownAuthEpoch returns the highest auth epoch that this node knows of. It covers every change that was acknowledged
 	// before an event that a watch group has returned was written. It is called for each message, so it must be cheap.
 	KnownAuthEpoch() uint64

@@ -74,7 +74,7 @@ func testConfig(t *testing.T, throttles bool) Config {
 	return Config{Router: acceptingRouter{}, Cluster: new(alarmCluster), Compactor: quota, RollbackChecked: checked, Timeout: time.Hour, Log: log}
 }
 
-// The earlier checks of Write hide some of these, so the test calls guardedWrite.
+// The earlier checks of Write hide some of these, so the test calls safeWrite.
 func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change          func(*Config)
@@ -92,7 +92,7 @@ func TestNodeGuardsSingleAndGroupedWrites(t *testing.T) {
 			cancel()
 			for mode, want := range map[router.Mode]error{router.Single: tc.single, router.Grouped: tc.grouped} {
 				w := &router.Write{Request: &lockcmd.Command{Key: key, Ops: []*lockcmd.Op{{Key: key}}}}
-				New(c).guardedWrite(impatient, router.Batch{Writes: []*router.Write{w}, Mode: mode})
+				New(c).safeWrite(impatient, router.Batch{Writes: []*router.Write{w}, Mode: mode})
 				if !errors.Is(w.Err, want) || (w.Result == nil) == (want == nil) {
 					t.Errorf("%s, grouped %t: got %v, %v; want %v", name, mode, w.Result, w.Err, want)
 				}

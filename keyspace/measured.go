@@ -48,7 +48,7 @@ func timed[Request, Response any](
 // timedWrite records the latency of each write that is not declined. All writes of a batch have the same type.
 func (k *Keyspace) timedWrite(ctx context.Context, b router.Batch) {
 	began := time.Now()
-	k.guardedWrite(ctx, b)
+	k.safeWrite(ctx, b)
 	took, kind := time.Since(began).Seconds(), typeOfWrite(b.Writes[0])
 	succeeded := k.times.of(kind, nil)
 	for _, w := range b.Writes {
@@ -78,9 +78,9 @@ func typeOfWrite(w *router.Write) string {
 // timedRead records the latency of range requests and reads of queues, but not of the lock service's peeks and checks of single entries.
 func (k *Keyspace) timedRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	if q.Consistency.Internal() || q.Consistency == router.InShard && q.Filter == router.AllKeys {
-		return k.guardedRead(ctx, q)
+		return k.safeRead(ctx, q)
 	}
-	return timed(ctx, k.times, "Range", q, k.guardedRead)
+	return timed(ctx, k.times, "Range", q, k.safeRead)
 }
 
 // changeOf returns etcd's metric label for an auth change.

@@ -12,16 +12,16 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// guardedRead serves a query, unless this node's data may be corrupt.
-func (k *Keyspace) guardedRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+// safeRead serves a query, unless this node's data may be corrupt.
+func (k *Keyspace) safeRead(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
 	if err := k.trusted(ctx, router.Single, q.Range.GetSerializable() || q.Consistency.Internal()); err != nil {
 		return nil, err
 	}
 	return k.router.Read(ctx, q)
 }
 
-// guardedWrite passes the writes that this node may make to the router.
-func (k *Keyspace) guardedWrite(ctx context.Context, b router.Batch) {
+// safeWrite passes the writes that this node may make to the router.
+func (k *Keyspace) safeWrite(ctx context.Context, b router.Batch) {
 	for _, w := range b.Writes {
 		w.Err = k.mayWrite(ctx, b.Mode, w.Request)
 	}

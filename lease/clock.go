@@ -31,9 +31,9 @@ const (
 	Unknown Status = iota + 1
 	// Live says that the lease was renewed.
 	Live
-	// Aged says that the lease was renewed, but the log may have a checkpoint for it. An entry that
+	// Checkpointed says that the lease was renewed, but the log may have a checkpoint for it. An entry that
 	// clears the checkpoint must apply before the renewal is acknowledged.
-	Aged
+	Checkpointed
 	// Ending says that the lease's expiry or revocation is in flight. The lease was not renewed, and
 	// the outcome of that command decides the response.
 	Ending
@@ -46,7 +46,7 @@ func (s Status) String() string {
 		return "unknown"
 	case Live:
 		return "live"
-	case Aged:
+	case Checkpointed:
 		return "aged"
 	case Ending:
 		return "ending"
@@ -57,12 +57,12 @@ func (s Status) String() string {
 // Renewal is the result of Renew.
 type Renewal struct {
 	Status Status
-	// Mark identifies the latest checkpoint of an Aged lease. Pass it to Fresh.
-	Mark uint32
+	// CheckpointSeq identifies the latest checkpoint of an Checkpointed lease. Pass it to Fresh.
+	CheckpointSeq uint32
 }
 
-// Aging is a lease checkpoint: the remaining time of a lease that has not been renewed for a while.
-type Aging struct {
+// Checkpoint is a lease checkpoint: the remaining time of a lease that has not been renewed for a while.
+type Checkpoint struct {
 	ID        int64
 	Remaining time.Duration
 }
@@ -141,8 +141,8 @@ func (c *Clock) inherit(r Record) {
 		return
 	}
 	t.deadline = t.ttl()
-	if r.Aging > 0 {
-		t.deadline = min(t.deadline, r.Aging)
+	if r.Checkpoint > 0 {
+		t.deadline = min(t.deadline, r.Checkpoint)
 		t.checkpointed()
 	}
 	t.set(timerInherited)
@@ -181,16 +181,16 @@ func (c *Clock) Renew(now time.Duration, id int64) Renewal {
 	}
 	c.renew(now, pos)
 	if t.is(timerCheckpointed) {
-		return Renewal{Status: Aged, Mark: t.mark()}
+		return Renewal{Status: Checkpointed, CheckpointSeq: t.checkpointSeq()}
 	}
 	return Renewal{Status: Live}
 }
 
-// Fresh records that an entry that clears the checkpoint of lease id has applied. mark is what
-// Renew returned before that entry was proposed. If AgingDue has returned the lease since then, the
+// CheckpointCleared records that an entry that clears the checkpoint of lease id has applied. mark is what
+// Renew returned before that entry was proposed. If CheckpointsDue has returned the lease since then, the
 // new checkpoint follows that entry in the log, so the lease stays checkpointed.
-func (c *Clock) Fresh(id int64, mark uint32) {
-	if t := c.timers.get(id); t != nil && t.mark() == mark {
+func (c *Clock) CheckpointCleared(id int64, mark uint32) {
+	if t := c.timers.get(id); t != nil && t.checkpointSeq() == mark {
 		t.unset(timerCheckpointed)
 	}
 }
@@ -249,8 +249,8 @@ func (c *Clock) CountDue(limit int) int {
 // MayBeDue reports whether Due may return a lease now. It has no false negatives.
 func (c *Clock) MayBeDue() bool { return c.time >= c.quiet && c.ends.reached(c.time) }
 
-// MayBeAging reports whether AgingDue may return a lease now. It has no false negatives.
-func (c *Clock) MayBeAging() bool { return c.time >= c.quiet && c.checkpoints.reached(c.time) }
+// MayNeedCheckpoint reports whether CheckpointsDue may return a lease now. It has no false negatives.
+func (c *Clock) MayNeedCheckpoint() bool { return c.time >= c.quiet && c.checkpoints.reached(c.time) }
 
 // Withdraw records that the proposed expiry of lease id will never apply. The lease is live again,
 // and is due at once unless it is renewed first.
@@ -283,16 +283,16 @@ func (c *Clock) Ending(id int64) bool {
 	return t != nil && t.is(timerEnding)
 }
 
-// AgingDue returns up to limit leases that need a checkpoint. A lease needs one after half its TTL
+// CheckpointsDue returns up to limit leases that need a checkpoint. A lease needs one after half its TTL
 // without a renewal, and again each time its remaining time has halved, down to five ticks. A lease
 // that has not been renewed in this term needs one earlier; see inheritedPart. The returned leases
 // count as checkpointed from now on, because the caller proposes their checkpoints. During a grace
 // period it returns none.
-func (c *Clock) AgingDue(limit int) []Aging {
+func (c *Clock) CheckpointsDue(limit int) []Checkpoint {
 	if c.time < c.quiet {
 		return nil
 	}
-	var aging []Aging
+	var aging []Checkpoint
 	for len(aging) < limit {
 		id, t := c.checkpoints.front(c.time)
 		if t == nil {
@@ -313,7 +313,7 @@ func (c *Clock) AgingDue(limit int) []Aging {
 		}
 		t.checkpointed()
 		c.checkpoints.refile(t, t.deadline-next)
-		aging = append(aging, Aging{ID: id, Remaining: remaining})
+		aging = append(aging, Checkpoint{ID: id, Remaining: remaining})
 	}
 	return aging
 }

@@ -94,8 +94,8 @@ func TestClockModel(t *testing.T) {
 						m.renew(now, l)
 					}
 					if !r.Ending && rapid.Bool().Draw(t, "aging") {
-						r.Aging = time.Duration(rapid.Int64Range(1, 60e9).Draw(t, "left"))
-						l.deadline = min(l.ttl, r.Aging)
+						r.Checkpoint = time.Duration(rapid.Int64Range(1, 60e9).Draw(t, "left"))
+						l.deadline = min(l.ttl, r.Checkpoint)
 						l.held = l.deadline
 						l.mark, l.aged = 1, true
 					}
@@ -135,7 +135,7 @@ func TestClockModel(t *testing.T) {
 					m.renew(now, l)
 					want.Status = Live
 					if l.aged {
-						want = Renewal{Status: Aged, Mark: l.mark}
+						want = Renewal{Status: Checkpointed, CheckpointSeq: l.mark}
 					}
 				}
 				if got := c.Renew(now, id); got != want {
@@ -148,7 +148,7 @@ func TestClockModel(t *testing.T) {
 				if l != nil && l.mark == mark {
 					l.aged = false
 				}
-				c.Fresh(id, mark)
+				c.CheckpointCleared(id, mark)
 			},
 			"remove": func(t *rapid.T) {
 				gone := rapid.SliceOfN(ids, 0, 3).Draw(t, "ids")
@@ -183,7 +183,7 @@ func TestClockModel(t *testing.T) {
 			},
 			"aging": func(t *rapid.T) {
 				limit := limits.Draw(t, "limit")
-				var want []Aging
+				var want []Checkpoint
 				for _, l := range m.aging(limit) {
 					left := l.deadline - m.time
 					l.ageAt = left / 2
@@ -192,9 +192,9 @@ func TestClockModel(t *testing.T) {
 					}
 					l.mark++
 					l.aged = true
-					want = append(want, Aging{ID: l.id, Remaining: left})
+					want = append(want, Checkpoint{ID: l.id, Remaining: left})
 				}
-				if diff := gocmp.Diff(want, c.AgingDue(limit)); diff != "" {
+				if diff := gocmp.Diff(want, c.CheckpointsDue(limit)); diff != "" {
 					t.Fatalf("aging (-want +got):\n%s", diff)
 				}
 			},
@@ -224,7 +224,7 @@ func compareClock(t *rapid.T, now time.Duration, c *Clock, m *clockModel) {
 	if due := m.due(1); len(due) > 0 && !c.MayBeDue() {
 		t.Fatalf("MayBeDue denies lease %d", due[0].id)
 	}
-	if aging := m.aging(1); len(aging) > 0 && !c.MayBeAging() {
+	if aging := m.aging(1); len(aging) > 0 && !c.MayNeedCheckpoint() {
 		t.Fatalf("MayBeAging denies lease %d", aging[0].id)
 	}
 	checkQueue(t, &c.ends)

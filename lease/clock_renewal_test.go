@@ -24,8 +24,8 @@ func TestRenewalBetweenTicks(t *testing.T) {
 // A checkpoint of an earlier term is still in the log, so the first renewal must clear it for the next leader.
 func TestRenewalClearsAnInheritedCheckpoint(t *testing.T) {
 	c := NewClock(100 * time.Millisecond)
-	c.Start(0, []Record{{ID: 1, TTL: 60, Aging: time.Second}, {ID: 2, TTL: 60}})
-	for id, want := range map[int64]Status{1: Aged, 2: Live} {
+	c.Start(0, []Record{{ID: 1, TTL: 60, Checkpoint: time.Second}, {ID: 2, TTL: 60}})
+	for id, want := range map[int64]Status{1: Checkpointed, 2: Live} {
 		if got := c.Renew(0, id).Status; got != want {
 			t.Errorf("lease %d is %v, want %v", id, got, want)
 		}

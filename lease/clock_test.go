@@ -59,19 +59,19 @@ func (h *clockHarness) run(t *testing.T, d *datadriven.TestData) string {
 	case "renew":
 		r := h.clock.Renew(h.now, h.id(d))
 		fmt.Fprint(&out, r.Status)
-		if r.Status == Aged {
-			fmt.Fprintf(&out, " mark=%d", r.Mark)
+		if r.Status == Checkpointed {
+			fmt.Fprintf(&out, " mark=%d", r.CheckpointSeq)
 		}
 		fmt.Fprintln(&out)
 	case "fresh":
 		var mark uint32
 		d.ScanArgs(t, "mark", &mark)
-		h.clock.Fresh(h.id(d), mark)
+		h.clock.CheckpointCleared(h.id(d), mark)
 		fmt.Fprintf(&out, "needs fresh: %t\n", h.clock.needsFresh(h.id(d)))
 	case "due":
 		fmt.Fprintln(&out, h.clock.Due(h.limit(d)))
 	case "aging":
-		fmt.Fprintln(&out, h.clock.AgingDue(h.limit(d)))
+		fmt.Fprintln(&out, h.clock.CheckpointsDue(h.limit(d)))
 	case "withdraw":
 		h.clock.Withdraw(h.id(d))
 	case "remove":
@@ -92,7 +92,7 @@ func (h *clockHarness) run(t *testing.T, d *datadriven.TestData) string {
 
 // report appends what is due after a firing, as the leader would propose it.
 func (h *clockHarness) report(out *strings.Builder) {
-	if a := h.clock.AgingDue(100); len(a) > 0 {
+	if a := h.clock.CheckpointsDue(100); len(a) > 0 {
 		fmt.Fprintf(out, "%v aging %v\n", h.now, a)
 	}
 	if d := h.clock.Due(100); len(d) > 0 {
@@ -145,7 +145,7 @@ func (h *clockHarness) records(d *datadriven.TestData) []Record {
 				if err != nil {
 					d.Fatalf(h.t, "record %q: %v", line, err)
 				}
-				r.Aging = v
+				r.Checkpoint = v
 			}
 			r.Ending = r.Ending || f == "ending"
 		}

@@ -110,7 +110,7 @@ func (t *Table) Import(b *pebble.Batch, l *reshardcmd.Lease) error {
 		err = errors.Join(err, b.Set(t.idKey(kindShadow, id), encodeCounter(l.GetIncarnation()), nil))
 	default:
 		r := Record{
-			ID: id, TTL: l.GetTtl(), Incarnation: l.GetIncarnation(), Aging: time.Duration(l.GetAgingNanos()),
+			ID: id, TTL: l.GetTtl(), Incarnation: l.GetIncarnation(), Checkpoint: time.Duration(l.GetAgingNanos()),
 			Ending: l.GetExpired(), Intact: l.GetExpired(),
 		}
 		*t.leases.put(id) = entryOf(r)

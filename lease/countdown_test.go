@@ -16,8 +16,8 @@ func TestLeaderChangeBarelyProlongsACountdown(t *testing.T) {
 		for len(c.Due(1)) == 0 {
 			now += step
 			c.Advance(now)
-			for _, checkpoint := range c.AgingDue(1) {
-				r.Aging = checkpoint.Remaining
+			for _, checkpoint := range c.CheckpointsDue(1) {
+				r.Checkpoint = checkpoint.Remaining
 			}
 			if now == change {
 				c.Start(now, []Record{r})

@@ -15,7 +15,7 @@
 //	              |         Renew
 //	              v        +------+
 //	+---------> live <-----+      |
-//	|             | half the TTL without a renewal: AgingDue
+//	|             | half the TTL without a renewal: CheckpointsDue
 //	|             v
 //	|           aged    the remaining time is checkpointed in the log
 //	|             | TTL elapsed: Due
@@ -25,7 +25,7 @@
 //	              v
 //	            Remove
 //
-// After AgingDue returns a lease, the next leader may find a checkpoint for it. A renewal must
+// After CheckpointsDue returns a lease, the next leader may find a checkpoint for it. A renewal must
 // then not be acknowledged until an entry that clears the checkpoint has applied. Renew
 // reports this condition, and Fresh ends it.
 package lease

@@ -19,11 +19,11 @@ type Record struct {
 	// Incarnation grows with each grant of the table, and may skip a number. It distinguishes
 	// successive grants of the same ID.
 	Incarnation uint64
-	// Aging is the lease checkpoint: the remaining time that a leader has logged, or 0 if there is
+	// Checkpoint is the lease checkpoint: the remaining time that a leader has logged, or 0 if there is
 	// none. A new leader starts from it instead of TTL.
 	//
-	// Invariant: 0 <= Aging.
-	Aging time.Duration
+	// Invariant: 0 <= Checkpoint.
+	Checkpoint time.Duration
 	// Ending says that the lease's expiry or revocation is decided but not complete. It is final.
 	Ending bool
 	// Intact says that none of an ending lease's keys has been deleted yet. One cross-shard
@@ -48,7 +48,7 @@ var errCorrupt = errors.New("corrupt record")
 // appendRecord appends the stored form of r to dst. The id is not part of it: it
 // is the key.
 //
-//	version(1) flags(1) varint(TTL) uvarint(Incarnation) uvarint(Aging in ns)
+//	version(1) flags(1) varint(TTL) uvarint(Incarnation) uvarint(Checkpoint in ns)
 func appendRecord(dst []byte, r Record) []byte {
 	var flags byte
 	if r.Ending {
@@ -60,7 +60,7 @@ func appendRecord(dst []byte, r Record) []byte {
 	dst = append(dst, recordVersion, flags)
 	dst = binary.AppendVarint(dst, r.TTL)
 	dst = binary.AppendUvarint(dst, r.Incarnation)
-	return binary.AppendUvarint(dst, uint64(r.Aging))
+	return binary.AppendUvarint(dst, uint64(r.Checkpoint))
 }
 
 // decodeRecord reads what appendRecord wrote for lease id.
@@ -93,7 +93,7 @@ func decodeRecord(id int64, b []byte) (Record, error) {
 	if n <= 0 || n != len(b) || aging > math.MaxInt64 {
 		return Record{}, errCorrupt
 	}
-	r.Aging = time.Duration(aging)
+	r.Checkpoint = time.Duration(aging)
 	return r, nil
 }
 

@@ -18,7 +18,7 @@ func drawRecord(t *rapid.T) Record {
 		ID:          rapid.Int64().Draw(t, "id"),
 		TTL:         rapid.Int64().Draw(t, "ttl"),
 		Incarnation: rapid.Uint64().Draw(t, "incarnation"),
-		Aging:       time.Duration(rapid.Int64Min(0).Draw(t, "aging")),
+		Checkpoint:  time.Duration(rapid.Int64Min(0).Draw(t, "aging")),
 		Ending:      ending,
 		Intact:      ending && rapid.Bool().Draw(t, "intact"),
 	}
@@ -54,7 +54,7 @@ func TestRecordIsSmall(t *testing.T) {
 }
 
 func TestRecordCorrupt(t *testing.T) {
-	good := appendRecord(nil, Record{ID: 1, TTL: 60, Incarnation: 7, Aging: time.Second})
+	good := appendRecord(nil, Record{ID: 1, TTL: 60, Incarnation: 7, Checkpoint: time.Second})
 	for name, b := range map[string][]byte{
 		"version":      append([]byte{recordVersion + 1}, good[1:]...),
 		"flags":        append([]byte{recordVersion, 0x80}, good[2:]...),
@@ -100,7 +100,7 @@ func TestCounterRoundTrip(t *testing.T) {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	f.Add(appendRecord(nil, Record{TTL: 60, Incarnation: 7, Aging: time.Second, Ending: true}))
+	f.Add(appendRecord(nil, Record{TTL: 60, Incarnation: 7, Checkpoint: time.Second, Ending: true}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecord(1, b)
 		if err != nil {

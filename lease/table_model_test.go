@@ -101,10 +101,10 @@ func TestTableModel(t *testing.T) {
 			},
 			"aging": func(t *rapid.T) {
 				left := time.Duration(rapid.Int64Range(1, 1e10).Draw(t, "left"))
-				change(t, func(id int64) error { return table.SetAging(b, id, left) }, func(r *Record) { r.Aging = left })
+				change(t, func(id int64) error { return table.SetCheckpoint(b, id, left) }, func(r *Record) { r.Checkpoint = left })
 			},
 			"fresh": func(t *rapid.T) {
-				change(t, func(id int64) error { return table.SetFresh(b, id) }, func(r *Record) { r.Aging = 0 })
+				change(t, func(id int64) error { return table.ClearCheckpoint(b, id) }, func(r *Record) { r.Checkpoint = 0 })
 			},
 			"ending": func(t *rapid.T) {
 				intact := rapid.Bool().Draw(t, "intact")

@@ -88,21 +88,21 @@ func TestTableCommands(t *testing.T) {
 		table.Detach(5, []byte("never there"))
 		table.Detach(404, []byte("a"))
 		for name, err := range map[string]error{
-			"SetAging":  table.SetAging(b, 404, time.Second),
-			"SetFresh":  table.SetFresh(b, 404),
+			"SetAging":  table.SetCheckpoint(b, 404, time.Second),
+			"SetFresh":  table.ClearCheckpoint(b, 404),
 			"SetEnding": table.SetEnding(b, 404, false),
 		} {
 			if !errors.Is(err, ErrNotFound) {
 				t.Errorf("%s of an unknown lease: %v", name, err)
 			}
 		}
-		if err := table.SetAging(b, -7, 30*time.Second); err != nil {
+		if err := table.SetCheckpoint(b, -7, 30*time.Second); err != nil {
 			t.Fatal(err)
 		}
-		if err := table.SetAging(b, 5, 20*time.Second); err != nil {
+		if err := table.SetCheckpoint(b, 5, 20*time.Second); err != nil {
 			t.Fatal(err)
 		}
-		if err := table.SetFresh(b, 5); err != nil {
+		if err := table.ClearCheckpoint(b, 5); err != nil {
 			t.Fatal(err)
 		}
 		if err := table.SetEnding(b, 5, true); err != nil {
@@ -111,7 +111,7 @@ func TestTableCommands(t *testing.T) {
 	})
 
 	want := []Record{
-		{ID: -7, TTL: 60, Incarnation: 2, Aging: 30 * time.Second},
+		{ID: -7, TTL: 60, Incarnation: 2, Checkpoint: 30 * time.Second},
 		{ID: 5, TTL: 60, Incarnation: 3, Ending: true, Intact: true},
 		{ID: 7, TTL: 60, Incarnation: 1},
 	}
@@ -161,7 +161,7 @@ func TestTableSurvivesReopen(t *testing.T) {
 		if _, err := table.Revoke(b, 2); err != nil {
 			t.Fatal(err)
 		}
-		if err := table.SetAging(b, 1, time.Second); err != nil {
+		if err := table.SetCheckpoint(b, 1, time.Second); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -249,7 +249,7 @@ func TestTableInvariants(t *testing.T) {
 	for name, f := range map[string]func(){
 		"attach to an unknown lease": func() { table.Attach(2, []byte("k")) },
 		"attach an empty key":        func() { table.Attach(1, nil) },
-		"no remainder":               func() { _ = table.SetAging(b, 1, 0) },
+		"no remainder":               func() { _ = table.SetCheckpoint(b, 1, 0) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			defer func() {

@@ -65,8 +65,8 @@ func (t *timer) ttl() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// mark counts the checkpoints. It wraps after 2^25 of them, which take months; it must differ only during one renewal.
-func (t *timer) mark() uint32 { return uint32(t.packed >> markShift) }
+// checkpointSeq counts the checkpoints. It wraps after 2^25 of them, which take months; it must differ only during one renewal.
+func (t *timer) checkpointSeq() uint32 { return uint32(t.packed >> markShift) }
 
 // checkpointed records that the lease has a new checkpoint, which is or may be in the log.
 func (t *timer) checkpointed() {

@@ -25,12 +25,12 @@ func TestPackingShortensNoTTL(t *testing.T) {
 		if tm.is(flags) {
 			t.Errorf("TTL %d sets a flag", ttl)
 		}
-		if tm.set(flags); tm.mark() != 0 {
+		if tm.set(flags); tm.checkpointSeq() != 0 {
 			t.Errorf("TTL %d or the flags set the mark", ttl)
 		}
 		tm.packed |= math.MaxUint64 >> markShift << markShift
-		if tm.checkpointed(); tm.ttl() != want || tm.mark() != 0 {
-			t.Errorf("TTL %d is %v after the mark wrapped to %d, want %v", ttl, tm.ttl(), tm.mark(), want)
+		if tm.checkpointed(); tm.ttl() != want || tm.checkpointSeq() != 0 {
+			t.Errorf("TTL %d is %v after the mark wrapped to %d, want %v", ttl, tm.ttl(), tm.checkpointSeq(), want)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestStartFromMatchesStart(t *testing.T) {
 		_, err := table.Grant(b, id, 10+id%3)
 		must(err)
 	}
-	must(table.SetAging(b, 7, 3*time.Second))
+	must(table.SetCheckpoint(b, 7, 3*time.Second))
 	must(table.SetEnding(b, 1, true))
 	must(table.SetEnding(b, 2, false))
 
@@ -66,7 +66,7 @@ func TestStartFromMatchesStart(t *testing.T) {
 	for now := time.Hour; now < time.Hour+15*time.Second; now += step {
 		got.Advance(now)
 		want.Advance(now)
-		if !reflect.DeepEqual(got.AgingDue(3), want.AgingDue(3)) || !reflect.DeepEqual(got.Due(3), want.Due(3)) {
+		if !reflect.DeepEqual(got.CheckpointsDue(3), want.CheckpointsDue(3)) || !reflect.DeepEqual(got.Due(3), want.Due(3)) {
 			t.Fatalf("the clocks differ at %v", now)
 		}
 	}

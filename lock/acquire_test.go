@@ -304,7 +304,7 @@ func TestNotGranted(t *testing.T) {
 		if w := q.Waiters(); len(w) != 1 || w[0].Client != "b" || w[0].Position != 1 {
 			t.Errorf("%+v", q)
 		}
-		if left, err := e.Remaining(e.ctx(), held.Place); err != nil || left <= 0 || left > 10*time.Second {
+		if left, err := e.Remaining(e.ctx(), held.EntryRef); err != nil || left <= 0 || left > 10*time.Second {
 			t.Errorf("%v, %v", left, err)
 		}
 		e.release(held)

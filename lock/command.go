@@ -21,13 +21,13 @@ func (e *Standing) putCommand() *lockcmd.Command {
 func (e *Standing) deleteCommand() *lockcmd.Command {
 	key := []byte(e.Key)
 	c := &lockcmd.Command{Key: key, ModRevision: e.mod, Ops: []*lockcmd.Op{{Key: key, Delete: true}}}
-	if e.Guard != nil {
-		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Delete: true})
+	if e.DelayKey != nil {
+		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.DelayKey.Key), Delete: true})
 	}
 	if e.reserves() {
 		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Minimum.Key), Delete: true})
 	}
-	if e.Own || e.Guards && !isReserved(e.Place) { // a reserved key may be on a session
+	if e.Own || e.Auxiliary && !isReserved(e.EntryRef) { // a reserved key may be on a session
 		c.Revokes = e.leaseIDs()
 	}
 	return c
@@ -71,17 +71,17 @@ func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
 	e.Lease = lease
 	if e.Delay > 0 {
 		delay, _ := keys.DelayLease(lease)
-		delayKey := &queue.Guard{Key: e.Key + "-" + strconv.FormatInt(delay, 16), Lease: delay}
-		if e.Guard != nil {
-			delayKey.Key = e.Guard.Key // its create revision is its position in the queue
+		delayKey := &queue.DelayKey{Key: e.Key + "-" + strconv.FormatInt(delay, 16), Lease: delay}
+		if e.DelayKey != nil {
+			delayKey.Key = e.DelayKey.Key // its create revision is its position in the queue
 		}
-		e.Guard = delayKey
+		e.DelayKey = delayKey
 	}
 	c := e.putCommand()
 	c.Grants, c.Revokes = e.leases(), replaced
-	if e.Guard != nil {
-		value := Entry{Mode: Exclusive, Guards: true}
-		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.Guard.Key), Value: value.Value(), Lease: e.Guard.Lease})
+	if e.DelayKey != nil {
+		value := Entry{Mode: Exclusive, Auxiliary: true}
+		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.DelayKey.Key), Value: value.Value(), Lease: e.DelayKey.Lease})
 	}
 	if e.reserves() {
 		c.Ops = append(c.Ops, e.reservation())
@@ -92,15 +92,15 @@ func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
 // leases returns the entry's lease and then its lock-delay lease, if it has one.
 func (e *Standing) leases() []*lockcmd.Lease {
 	leases := []*lockcmd.Lease{{Id: e.Lease, Ttl: e.TTL}}
-	if e.Guard != nil {
-		leases = append(leases, &lockcmd.Lease{Id: e.Guard.Lease, Ttl: e.TTL + e.Delay})
+	if e.DelayKey != nil {
+		leases = append(leases, &lockcmd.Lease{Id: e.DelayKey.Lease, Ttl: e.TTL + e.Delay})
 	}
 	return leases
 }
 
 func (e *Standing) leaseIDs() []int64 {
-	if e.Guard == nil {
+	if e.DelayKey == nil {
 		return []int64{e.Lease}
 	}
-	return []int64{e.Lease, e.Guard.Lease}
+	return []int64{e.Lease, e.DelayKey.Lease}
 }

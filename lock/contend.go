@@ -25,7 +25,7 @@ const etcdRequest = "etcd.Lock"
 // contender is one call of Lock or Campaign. Other calls of its lease share its queue entry, whose value cannot list
 // them. So the call that wrote the key last owns the entry; see docs/design/locks.md.
 type contender struct {
-	Place
+	EntryRef
 
 	s      *Service
 	prefix string
@@ -52,12 +52,12 @@ type contender struct {
 
 // contend returns when the lease heads the queue and no other call's cancellation can remove its entry.
 func (c *contender) contend(ctx context.Context, lease int64) error {
-	c.Place = Place{Key: c.prefix + strconv.FormatInt(lease, 16), Lease: lease}
+	c.EntryRef = EntryRef{Key: c.prefix + strconv.FormatInt(lease, 16), Lease: lease}
 	err := c.enter(ctx)
 	if err == nil && !c.first {
 		err = c.await(ctx)
 	}
-	if err == nil && c.s.inherited(c.Place) {
+	if err == nil && c.s.inherited(c.EntryRef) {
 		err = ErrInherited
 	}
 	if err == nil && !c.owns() {
@@ -85,7 +85,7 @@ func (c *contender) enter(ctx context.Context) error {
 			c.mod, c.removable = c.Token, true
 			return nil
 		}
-		if c.s.inherited(c.Place) {
+		if c.s.inherited(c.EntryRef) {
 			return ErrInherited
 		}
 		// The entry's owner may withdraw it before the claim.

@@ -81,7 +81,7 @@ func (s *Service) calls(d *deadlock.Deadlock) []*waiter {
 	victim := &d.Cycle[0]
 	return slices.DeleteFunc(s.waitersOf(victim.Client), func(w *waiter) bool {
 		return !slices.ContainsFunc(d.Proof, func(p deadlock.Wait) bool {
-			return p.Place == victim.Place && slices.Contains(p.Calls, w.attempt)
+			return p.EntryRef == victim.EntryRef && slices.Contains(p.Calls, w.attempt)
 		})
 	})
 }
@@ -101,21 +101,21 @@ func clientsOf(found []deadlock.Deadlock) (clients []string) {
 }
 
 // confirmEntries reads the queue entries of some deadlocks after read barriers, and returns those that exist.
-func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*mvccpb.KeyValue {
-	wanted := make(map[deadlock.Place]bool)
+func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.EntryRef]*mvccpb.KeyValue {
+	wanted := make(map[deadlock.EntryRef]bool)
 	for _, d := range found {
 		for _, w := range d.Proof {
-			wanted[w.Place] = true
+			wanted[w.EntryRef] = true
 			for _, b := range w.Before {
-				wanted[b.Place] = true
+				wanted[b.EntryRef] = true
 			}
 		}
 	}
 	ctx, cancel := context.WithTimeout(s.life.Context(), confirmTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	confirmed := make(map[deadlock.Place]*mvccpb.KeyValue, len(wanted))
-	byShard := make(map[uint64][]deadlock.Place)
+	confirmed := make(map[deadlock.EntryRef]*mvccpb.KeyValue, len(wanted))
+	byShard := make(map[uint64][]deadlock.EntryRef)
 	for p := range wanted {
 		id := s.shardOf([]byte(p.Key))
 		byShard[id] = append(byShard[id], p)
@@ -144,15 +144,15 @@ func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.Place]*
 }
 
 // cycleError returns the error for a deadlock's victim, or false unless all of its entries are confirmed.
-func cycleError(d *deadlock.Deadlock, confirmed map[deadlock.Place]*mvccpb.KeyValue) (*DeadlockError, bool) {
+func cycleError(d *deadlock.Deadlock, confirmed map[deadlock.EntryRef]*mvccpb.KeyValue) (*DeadlockError, bool) {
 	for _, w := range d.Proof {
-		if confirmed[w.Place] == nil || slices.ContainsFunc(w.Before, func(b deadlock.Before) bool { return confirmed[b.Place] == nil }) {
+		if confirmed[w.EntryRef] == nil || slices.ContainsFunc(w.Before, func(b deadlock.Before) bool { return confirmed[b.EntryRef] == nil }) {
 			return nil, false
 		}
 	}
 	e := &DeadlockError{}
 	for _, w := range d.Cycle {
-		e.Cycle = append(e.Cycle, Waiting{w.Client, w.Lock, w.Created, queue.EntryOf(confirmed[w.Place]).Asked})
+		e.Cycle = append(e.Cycle, Waiting{w.Client, w.Lock, w.Created, queue.EntryOf(confirmed[w.EntryRef]).Asked})
 	}
 	return e, true
 }
@@ -162,7 +162,7 @@ func lasts(d *deadlock.Deadlock, later []deadlock.Wait) bool {
 	clients := clientsOf([]deadlock.Deadlock{*d})
 	theirs := slices.DeleteFunc(slices.Clone(later), func(w deadlock.Wait) bool { return !slices.Contains(clients, w.Client) })
 	return slices.ContainsFunc(deadlock.Find(deadlock.Lasting(d.Proof, theirs)), func(now deadlock.Deadlock) bool {
-		return now.Cycle[0].Place == d.Cycle[0].Place
+		return now.Cycle[0].EntryRef == d.Cycle[0].EntryRef
 	})
 }
 

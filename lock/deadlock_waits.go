@@ -90,7 +90,7 @@ func (tr *tracker) wait(w *waiter) deadlock.Wait {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	wait := deadlock.Wait{
-		Place: deadlock.Place{Key: w.key, Created: w.created}, Client: w.client, Lock: strings.TrimSuffix(tr.prefix, "/"), Calls: []string{w.attempt},
+		EntryRef: deadlock.EntryRef{Key: w.key, Created: w.created}, Client: w.client, Lock: strings.TrimSuffix(tr.prefix, "/"), Calls: []string{w.attempt},
 	}
 	if tr.queue == nil {
 		return wait
@@ -105,12 +105,12 @@ func (tr *tracker) wait(w *waiter) deadlock.Wait {
 // are: each of the others waits for them, too. mu must be held.
 func (tr *tracker) before(e *queue.Key) (all []deadlock.Before) {
 	first := tr.queue.First()
-	for k := first; k != e && len(all) < maxBefore && (k.Holds || e.Beside(first)); k = k.Next() {
-		b := deadlock.Before{Place: deadlock.Place{Key: k.Name, Created: k.Created}, Client: k.Client}
-		if k.Beside(e) {
+	for k := first; k != e && len(all) < maxBefore && (k.Holds || e.Compatible(first)); k = k.Next() {
+		b := deadlock.Before{EntryRef: deadlock.EntryRef{Key: k.Name, Created: k.Created}, Client: k.Client}
+		if k.Compatible(e) {
 			b.Permits = k.Permits
 		}
-		if k.Client != "" && (b.Permits > 0 || !k.Beside(e)) {
+		if k.Client != "" && (b.Permits > 0 || !k.Compatible(e)) {
 			all = append(all, b)
 		}
 	}

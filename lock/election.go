@@ -11,7 +11,7 @@ import (
 
 // Candidate is who campaigned for an election and leads.
 type Candidate struct {
-	Place
+	EntryRef
 	Header *pb.ResponseHeader
 }
 
@@ -22,12 +22,12 @@ func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value 
 		if err := c.contend(ctx, lease); err != nil {
 			return Candidate{}, err
 		}
-		return Candidate{c.Place, c.entered}, nil
+		return Candidate{c.EntryRef, c.entered}, nil
 	})
 }
 
 // Proclaim changes the value of a leader. A lease of 0 is for the service to grant.
-func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.ResponseHeader, error) {
+func (s *Service) Proclaim(ctx context.Context, p EntryRef, value []byte) (*pb.ResponseHeader, error) {
 	key := []byte(p.Key)
 	return withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.ResponseHeader, error) {
 		for {
@@ -58,7 +58,7 @@ func (s *Service) Proclaim(ctx context.Context, p Place, value []byte) (*pb.Resp
 
 // Resign gives the leadership up, or a place in the queue. To resign from a reign that is
 // over changes nothing.
-func (s *Service) Resign(ctx context.Context, p Place) (*pb.ResponseHeader, error) {
+func (s *Service) Resign(ctx context.Context, p EntryRef) (*pb.ResponseHeader, error) {
 	return s.remove(ctx, []byte(p.Key), &p.Token)
 }
 

@@ -109,7 +109,7 @@ func (t *ticket) examine(x *index) error {
 		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
 			return err
 		}
-		return x.refusal(t.name, x.ahead(t.found.Place), t.r.HoldersOnly)
+		return x.refusal(t.name, x.ahead(t.found.EntryRef), t.r.HoldersOnly)
 	}
 	taken, ok := x.queue.Admits(t.r.kind())
 	if !ok {
@@ -130,7 +130,7 @@ func (t *ticket) recall(ctx context.Context) {
 	if t.found == nil {
 		return
 	}
-	if e := t.found; e.Lease == 0 || callIndex(e.Calls, t.request) < 0 || t.mayJoin() != nil || t.s.inherited(e.Place) {
+	if e := t.found; e.Lease == 0 || callIndex(e.Calls, t.request) < 0 || t.mayJoin() != nil || t.s.inherited(e.EntryRef) {
 		t.found = nil
 	}
 }
@@ -262,7 +262,7 @@ func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcm
 // create returns a new entry and the command that stores it.
 func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	r := t.r
-	e := &Standing{Place: Place{Key: t.key, Lease: r.Session}, Entry: *r.kind()}
+	e := &Standing{EntryRef: EntryRef{Key: t.key, Lease: r.Session}, Entry: *r.kind()}
 	e.Client, e.Metadata, e.Asked = r.Client, r.Metadata, epoch(t.s.now())
 	e.Own, e.TTL, e.Delay = r.Session == 0, t.ttl, seconds(r.Delay)
 	e.Calls = withAttempt(nil, t.request, t.id)
@@ -308,7 +308,7 @@ func (t *ticket) mayJoin() error {
 		return ErrOtherClient
 	case reenters && len(calls) >= MaxHolds:
 		return ErrTooManyHolds
-	case r.Delay > 0 && e.Guard == nil:
+	case r.Delay > 0 && e.DelayKey == nil:
 		return cannotAdd("lock_delay_ms")
 	case r.Minimum > 0 && e.Minimum == nil:
 		return cannotAdd("hold_at_least_ms")

@@ -181,7 +181,7 @@ func startRouter(t *testing.T, m shardmap.Map, applied shard.Observer) (_ *route
 	}
 	r := router.New(router.Config{
 		System: fixedMap{system.State{Cluster: system.ClusterRecord{Version: system.Version}, Map: m, Order: system.OrderRecord{Compacted: -1}}}, Order: order,
-		Replicas: fixedlayout.New(&system.State{Map: m}, shards), WideWrites: true, Timeout: 7 * time.Second,
+		Replicas: fixedlayout.New(&system.State{Map: m}, shards), CrossShardWrites: true, Timeout: 7 * time.Second,
 	})
 	for _, d := range shards {
 		d.Connect(r)
@@ -219,7 +219,7 @@ func (*tally) IsOracle() bool { return true }
 
 func (o *tally) Newest(ctx context.Context) (raft.Block, error) { return o.Ask(ctx, 0, raft.Leading{}) }
 
-func (*tally) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
+func (*tally) CheckClaims(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
 	return raft.Since{}, make([]bool, len(claims)), nil
 }
 

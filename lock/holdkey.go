@@ -35,7 +35,7 @@ func isHoldKey(key string) bool {
 	return ok
 }
 
-func isReserved(p Place) bool { return isHoldKey(p.Key) && !keys.IsCountdown(p.Lease) }
+func isReserved(p EntryRef) bool { return isHoldKey(p.Key) && !keys.IsCountdown(p.Lease) }
 
 // validMinimum reports whether the service could have written m into the entry with a key.
 func validMinimum(key string, m *queue.Minimum) bool {
@@ -44,11 +44,11 @@ func validMinimum(key string, m *queue.Minimum) bool {
 }
 
 // HoldKey returns the key that keeps the entry's minimum hold, or false if none has started. Its lease tells the remainder.
-func (e *Standing) HoldKey() (Place, bool) {
+func (e *Standing) HoldKey() (EntryRef, bool) {
 	if e.Minimum == nil || e.reserves() {
-		return Place{}, false
+		return EntryRef{}, false
 	}
-	return Place{Key: e.Minimum.Key, Lease: e.Minimum.Lease, Token: e.Token}, true
+	return EntryRef{Key: e.Minimum.Key, Lease: e.Minimum.Lease, Token: e.Token}, true
 }
 
 func (e *Standing) reserves() bool { return e.Minimum != nil && e.Minimum.Lease == 0 }
@@ -62,7 +62,7 @@ func (e *Standing) reserve(c *lockcmd.Command) {
 
 // reservation puts the hold key on the entry's lease.
 func (e *Standing) reservation() *lockcmd.Op {
-	value := Entry{Mode: e.Mode, Permits: e.Permits, Of: e.Of, Guards: true}
+	value := Entry{Mode: e.Mode, Permits: e.Permits, Of: e.Of, Auxiliary: true}
 	return &lockcmd.Op{Key: []byte(e.Minimum.Key), Value: value.Value(), Lease: e.Lease}
 }
 
@@ -70,7 +70,7 @@ func (e *Standing) reservation() *lockcmd.Op {
 // its session could keep it forever.
 func (s *Service) dropOrphan(ctx context.Context, key string) error {
 	return s.update(ctx, nil, s.loader(ctx, key), func(hold *Standing) (*lockcmd.Command, error) {
-		if hold == nil || !hold.Guards || !isReserved(hold.Place) {
+		if hold == nil || !hold.Auxiliary || !isReserved(hold.EntryRef) {
 			return nil, nil
 		}
 		entry, _ := entryOfHoldKey(key)

@@ -48,7 +48,7 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 	e := standingOf(kv)
 	e.Released = slices.Clip(e.Released) // callers append to their copies
 	if old := x.byKey[e.Key]; old != nil {
-		if old.Token != e.Token || old.Guards != e.Guards || !old.Alike(&e.Entry) {
+		if old.Token != e.Token || old.Auxiliary != e.Auxiliary || !old.Alike(&e.Entry) {
 			return false
 		}
 		e.Holds = old.Holds
@@ -63,7 +63,7 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 		return false
 	}
 	x.byKey[e.Key] = e
-	if e.Guards {
+	if e.Auxiliary {
 		x.delayKeys.Set(e)
 	} else {
 		x.entries.Set(e)
@@ -79,7 +79,7 @@ func (x *index) remove(key string) bool {
 		return true
 	}
 	delete(x.byKey, key)
-	if e.Guards {
+	if e.Auxiliary {
 		x.delayKeys.Delete(e)
 	} else {
 		x.entries.Delete(e)
@@ -97,8 +97,8 @@ func (x *index) advance() {
 }
 
 // ahead returns the number of entries ahead of p, which need not be in the queue.
-func (x *index) ahead(p Place) int {
-	probe := &Standing{Place: p}
+func (x *index) ahead(p EntryRef) int {
+	probe := &Standing{EntryRef: p}
 	return sort.Search(x.entries.Len(), func(i int) bool {
 		e, _ := x.entries.GetAt(i)
 		return !inQueueOrder(e, probe)
@@ -107,7 +107,7 @@ func (x *index) ahead(p Place) int {
 
 // get returns a copy of the entry with a key, or nil.
 func (x *index) get(key string) *Standing {
-	if e := x.byKey[key]; e != nil && !e.Guards {
+	if e := x.byKey[key]; e != nil && !e.Auxiliary {
 		return new(*e)
 	}
 	return nil
@@ -115,7 +115,7 @@ func (x *index) get(key string) *Standing {
 
 // firstWithToken returns a copy of the first entry with a token, or nil.
 func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing) {
-	tree.Ascend(&Standing{Place: Place{Token: token}}, func(e *Standing) bool {
+	tree.Ascend(&Standing{EntryRef: EntryRef{Token: token}}, func(e *Standing) bool {
 		if e.Token == token {
 			found = new(*e)
 		}
@@ -150,9 +150,9 @@ func (x *index) head(wanted func(*Standing) bool) []Standing {
 func (x *index) refusal(name string, position int, holdersOnly bool) *NotGrantedError {
 	q := Queue{Name: name, Revision: x.rev}
 	if holdersOnly {
-		q.Places = x.allHolders()
+		q.Entries = x.allHolders()
 	} else {
-		q.Places = x.head(func(*Standing) bool { return true })
+		q.Entries = x.head(func(*Standing) bool { return true })
 	}
 	x.delayKeys.Scan(func(e *Standing) bool {
 		if firstWithToken(x.entries, e.Token) == nil {

@@ -21,12 +21,12 @@ var errRequeue = errors.New("the cluster has recorded a rollback")
 // The pause between two reads of an inherited entry doubles from the first to the second.
 const minInheritedPause, maxInheritedPause = 100 * time.Millisecond, time.Second
 
-func (s *Service) inherited(p Place) bool { return p.Token < s.store.TokenFloor() }
+func (s *Service) inherited(p EntryRef) bool { return p.Token < s.store.TokenFloor() }
 
 // passInherited returns nil when the entry that the ticket has found is not inherited, or is gone.
 func (t *ticket) passInherited(ctx context.Context) error {
 	backoff := timing.Backoff{First: minInheritedPause, Max: maxInheritedPause}
-	for t.found != nil && t.s.inherited(t.found.Place) {
+	for t.found != nil && t.s.inherited(t.found.EntryRef) {
 		if err := t.mayJoin(); err != nil {
 			return err
 		}
@@ -38,7 +38,7 @@ func (t *ticket) passInherited(ctx context.Context) error {
 			}
 		}})
 		switch {
-		case err != nil, t.found == nil, !t.s.inherited(t.found.Place):
+		case err != nil, t.found == nil, !t.s.inherited(t.found.EntryRef):
 		case parked(t.found.Calls): // it has returned no grant
 			_, err = t.s.execute(ctx, t.found.deleteCommand(), router.BeyondQuota)
 		case t.r.Session != 0:

@@ -14,13 +14,13 @@ import (
 type Queue struct {
 	Name     string
 	Revision int64
-	// Places are in order: the holders, then the others.
-	Places []Standing
+	// Entries are in order: the holders, then the others.
+	Entries []Standing
 	// Delayed is the guard of a holder that was lost, while it keeps the others waiting; nil
 	// else. Its lease tells for how long.
-	Delayed *Place
+	Delayed *EntryRef
 	// Minimum is the oldest hold key that keeps the lock, or a share of it, after its holder has ended. It may be nil.
-	Minimum *Place
+	Minimum *EntryRef
 }
 
 // noteLeftover records a lock-delay key or hold key whose entry is gone. Callers pass them in queue order.
@@ -28,15 +28,15 @@ func (q *Queue) noteLeftover(e *Standing) {
 	switch hold := isHoldKey(e.Key); {
 	case q.Minimum != nil:
 	case hold && (e.Holds || q.Delayed != nil && q.Delayed.Token == e.Token):
-		q.Minimum = new(e.Place)
+		q.Minimum = new(e.EntryRef)
 	case !hold && e.Holds && q.Delayed == nil:
-		q.Delayed = new(e.Place)
+		q.Delayed = new(e.EntryRef)
 	}
 }
 
 // Standing is a place and how it stands.
 type Standing struct {
-	Place
+	EntryRef
 	Entry
 
 	// Holds says that the place has the lock, and Position how many are before it in the
@@ -51,14 +51,14 @@ type Standing struct {
 // Holders returns those who have the lock.
 func (q *Queue) Holders() []Standing {
 	n := 0
-	for n < len(q.Places) && q.Places[n].Holds {
+	for n < len(q.Entries) && q.Entries[n].Holds {
 		n++
 	}
-	return q.Places[:n]
+	return q.Entries[:n]
 }
 
 // Waiters returns those who wait, in order.
-func (q *Queue) Waiters() []Standing { return q.Places[len(q.Holders()):] }
+func (q *Queue) Waiters() []Standing { return q.Entries[len(q.Holders()):] }
 
 // Get returns who has a lock and who waits for it.
 func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
@@ -88,13 +88,13 @@ func (s *Service) Validate(ctx context.Context, name string, token int64) (valid
 }
 
 // Remaining returns what the lease of a place has left, 0 if it is over.
-func (s *Service) Remaining(ctx context.Context, p Place) (time.Duration, error) {
+func (s *Service) Remaining(ctx context.Context, p EntryRef) (time.Duration, error) {
 	left, _, err := s.remaining(ctx, p)
 	return left, err
 }
 
 // remaining is Remaining that tells whether the lease is there, be it in its last second.
-func (s *Service) remaining(ctx context.Context, p Place) (left time.Duration, there bool, err error) {
+func (s *Service) remaining(ctx context.Context, p EntryRef) (left time.Duration, there bool, err error) {
 	resp, err := s.store.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: p.Lease})
 	if err != nil {
 		return 0, false, err

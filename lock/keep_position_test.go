@@ -193,7 +193,7 @@ func TestParkedEntryCannotBeRenewed(t *testing.T) {
 		e.release(held)
 		q, err := e.Get(e.ctx(), "l")
 		check(t, err)
-		if _, err := e.Renew(e.ctx(), "l", "b", q.Places[0].Token, 0); !errors.Is(err, ErrNotHolder) {
+		if _, err := e.Renew(e.ctx(), "l", "b", q.Entries[0].Token, 0); !errors.Is(err, ErrNotHolder) {
 			t.Errorf("a renewal promises a TTL to an entry that ends in seconds: %v", err)
 		}
 	})

@@ -14,8 +14,8 @@ import (
 // Nobody renews it.
 const DefaultTTL = 60
 
-// Place is a caller's place in a queue.
-type Place struct {
+// EntryRef is a caller's place in a queue.
+type EntryRef struct {
 	// Key is the key that the caller competes with, Lease what it is attached to.
 	Key   string
 	Lease int64
@@ -51,10 +51,12 @@ func withLease[T any](ctx context.Context, s *Service, key string, lease int64, 
 }
 
 // find asks for the place's key.
-func (p *Place) find() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte(p.Key), KeysOnly: true} }
+func (p *EntryRef) find() *pb.RangeRequest {
+	return &pb.RangeRequest{Key: []byte(p.Key), KeysOnly: true}
+}
 
 // is reports whether an answer to find has the place.
-func (p *Place) is(resp *pb.RangeResponse) bool {
+func (p *EntryRef) is(resp *pb.RangeResponse) bool {
 	return len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Token
 }
 

@@ -137,7 +137,7 @@ var etcdScenarios = map[string]func(*schedule){
 		g := s.acquire(context.Background(), 0, r)
 		s.proclaimed = string(s.m.kvs[modelKey].Value)
 		s.spawn("campaign", s.campaigning(1, "v"))
-		s.spawn("proclaim", func(ctx context.Context) { _, _ = s.nodes[1].Proclaim(ctx, g.Place, []byte("v")) })
+		s.spawn("proclaim", func(ctx context.Context) { _, _ = s.nodes[1].Proclaim(ctx, g.EntryRef, []byte("v")) })
 	},
 }
 
@@ -157,27 +157,29 @@ func (s *schedule) retryInQueue(first, retry func(context.Context)) *actor {
 }
 
 // etcdHold identifies a grant of etcd's calls. The retries of a call share a request.
-func etcdHold(request string, p *Place) modelGrant { return modelGrant{"l", "etcd", request, p.Token} }
+func etcdHold(request string, p *EntryRef) modelGrant {
+	return modelGrant{"l", "etcd", request, p.Token}
+}
 
-func (s *schedule) lock(ctx context.Context, node int, request string) *Place {
+func (s *schedule) lock(ctx context.Context, node int, request string) *EntryRef {
 	held, err := s.nodes[node].Lock(ctx, []byte("l"), modelSession)
 	if err != nil {
 		return nil
 	}
-	s.record(etcdHold(request, &held.Place))
-	return &held.Place
+	s.record(etcdHold(request, &held.EntryRef))
+	return &held.EntryRef
 }
 
-func (s *schedule) campaign(ctx context.Context, node int, request, value string) *Place {
+func (s *schedule) campaign(ctx context.Context, node int, request, value string) *EntryRef {
 	won, err := s.nodes[node].Campaign(ctx, []byte("l"), modelSession, []byte(value))
 	if err != nil {
 		return nil
 	}
-	s.record(etcdHold(request, &won.Place))
-	return &won.Place
+	s.record(etcdHold(request, &won.EntryRef))
+	return &won.EntryRef
 }
 
-func (s *schedule) unlock(ctx context.Context, node int, p *Place) {
+func (s *schedule) unlock(ctx context.Context, node int, p *EntryRef) {
 	s.giveUp(ctx, etcdHold("1", p), func() error {
 		_, err := s.nodes[node].Unlock(ctx, []byte(p.Key))
 		return err

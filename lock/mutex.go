@@ -11,7 +11,7 @@ import (
 
 // Held is a lock that its caller has, as a call of etcd's Lock service answers it.
 type Held struct {
-	Place
+	EntryRef
 	Header *pb.ResponseHeader
 }
 
@@ -23,7 +23,7 @@ func (s *Service) Lock(ctx context.Context, name []byte, lease int64) (Held, err
 		if err := c.contend(ctx, lease); err != nil {
 			return Held{}, err
 		}
-		return Held{c.Place, c.header}, nil
+		return Held{c.EntryRef, c.header}, nil
 	})
 }
 

@@ -19,8 +19,8 @@ func TestTurns(t *testing.T) {
 		t := e.t
 		e.grant(0x1, 0x9, 0x2)
 		first := e.wantHeld(e.lock("l", 0x1))
-		if again := e.wantHeld(e.lock("l", 0x1)); again.Place != first.Place {
-			t.Errorf("asked again: %+v, want %+v", again.Place, first.Place)
+		if again := e.wantHeld(e.lock("l", 0x1)); again.EntryRef != first.EntryRef {
+			t.Errorf("asked again: %+v, want %+v", again.EntryRef, first.EntryRef)
 		}
 		second := e.lock("l", 0x9)
 		third := e.lock("l", 0x2)
@@ -34,7 +34,7 @@ func TestTurns(t *testing.T) {
 		e.wantWaiting(third, again)
 		e.unlock(held.Key)
 		last := e.wantHeld(third)
-		if last.Token <= held.Token || e.wantHeld(again).Place != last.Place {
+		if last.Token <= held.Token || e.wantHeld(again).EntryRef != last.EntryRef {
 			t.Errorf("third: %+v and %+v after %+v", last, again.held, held)
 		}
 		e.unlock(last.Key)
@@ -171,7 +171,7 @@ func TestPlaceOfAnother(t *testing.T) {
 		e.unlock("l/9")
 		e.wantErr(old, ErrLost)
 		renewed := e.lock("l", 0x9)
-		_, err := e.Resign(e.ctx(), Place{Key: "l/9", Token: held.Token + 1})
+		_, err := e.Resign(e.ctx(), EntryRef{Key: "l/9", Token: held.Token + 1})
 		check(t, err)
 		e.wantWaiting(renewed)
 		e.unlock(held.Key)
@@ -350,7 +350,7 @@ func TestUnlockAndResignEndTheHoldsOfTheLockAPI(t *testing.T) {
 			check(e.t, err)
 			e.holds(g, true)
 			if resign {
-				_, err = e.Resign(e.ctx(), held.Place)
+				_, err = e.Resign(e.ctx(), held.EntryRef)
 			} else {
 				_, err = e.Unlock(e.ctx(), []byte(held.Key))
 			}

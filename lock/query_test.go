@@ -79,7 +79,7 @@ func TestSharedHoldersDoNotReadTheQueue(t *testing.T) {
 				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || len(holders) != longQueue {
 					e.t.Fatalf("valid %v with %d holders: %v", valid, len(holders), err)
 				}
-				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue || len(not.Queue.Places) != longQueue {
+				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue || len(not.Queue.Entries) != longQueue {
 					e.t.Fatalf("refused at position %d", not.Position)
 				}
 			}
@@ -112,7 +112,7 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 	runBoth(t, func(e *env) {
 		random := rand.New(rand.NewPCG(testenv.Seed(e.t), 0))
 		e.grant(1)
-		kinds := []Entry{{Mode: Shared}, {Permits: 2, Of: 9}, {Mode: Exclusive}, {Mode: Exclusive, Guards: true}, {Permits: -3, Of: 9}}
+		kinds := []Entry{{Mode: Shared}, {Permits: 2, Of: 9}, {Mode: Exclusive}, {Mode: Exclusive, Auxiliary: true}, {Permits: -3, Of: 9}}
 		for step := range 800 {
 			key, value := fmt.Appendf(nil, "l/%d", 10+random.IntN(50)), kinds[step/400]
 			if random.IntN(15) == 0 {
@@ -130,13 +130,13 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, visit: func(x *index) {
 				got = x.refusal("l", 0, step%3 != 0).Queue
 				for _, p := range x.entries.Items() {
-					positions[p.Key] = x.ahead(p.Place)
+					positions[p.Key] = x.ahead(p.EntryRef)
 				}
 			}}))
 			want, err := e.Get(e.ctx(), "l")
 			check(e.t, err)
-			same := len(positions) == len(want.Places) && reflect.DeepEqual(got.Holders(), want.Holders()) && reflect.DeepEqual(got.Delayed, want.Delayed)
-			for _, p := range want.Places {
+			same := len(positions) == len(want.Entries) && reflect.DeepEqual(got.Holders(), want.Holders()) && reflect.DeepEqual(got.Delayed, want.Delayed)
+			for _, p := range want.Entries {
 				same = same && positions[p.Key] == p.Position
 			}
 			if !same {

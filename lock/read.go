@@ -49,13 +49,13 @@ func asEntryEvent(prefix string, ev *mvccpb.Event) *mvccpb.Event {
 func standings(kvs []*mvccpb.KeyValue) *Queue {
 	queued := queue.New(kvs)
 	queued.Advance(func(*queue.Key) {})
-	q := &Queue{Places: make([]Standing, 0, len(kvs))}
+	q := &Queue{Entries: make([]Standing, 0, len(kvs))}
 	for _, kv := range kvs {
 		e := standingOf(kv)
-		e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Places)
-		if !e.Guards {
-			q.Places = append(q.Places, *e)
-		} else if e.Position == 0 || q.Places[e.Position-1].Token != e.Token {
+		e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Entries)
+		if !e.Auxiliary {
+			q.Entries = append(q.Entries, *e)
+		} else if e.Position == 0 || q.Entries[e.Position-1].Token != e.Token {
 			q.noteLeftover(e)
 		}
 	}
@@ -64,13 +64,13 @@ func standings(kvs []*mvccpb.KeyValue) *Queue {
 
 // standingOf decodes a key. Holds and Position are left unset.
 func standingOf(kv *mvccpb.KeyValue) *Standing {
-	e := &Standing{Place: placeOf(kv), Entry: queue.EntryOf(kv), mod: kv.ModRevision}
+	e := &Standing{EntryRef: placeOf(kv), Entry: queue.EntryOf(kv), mod: kv.ModRevision}
 	// Anyone who may write the key can write its value, and cancellations run with the server's
 	// permissions. So the value must not be able to point at other keys.
-	if e.Guard != nil {
-		suffix, ok := strings.CutPrefix(e.Guard.Key, e.Key+"-")
+	if e.DelayKey != nil {
+		suffix, ok := strings.CutPrefix(e.DelayKey.Key, e.Key+"-")
 		if _, err := strconv.ParseInt(suffix, 16, 64); !ok || err != nil {
-			e.Guard = nil
+			e.DelayKey = nil
 		}
 	}
 	if e.Minimum != nil && !validMinimum(e.Key, e.Minimum) {
@@ -80,8 +80,8 @@ func standingOf(kv *mvccpb.KeyValue) *Standing {
 	return e
 }
 
-func placeOf(kv *mvccpb.KeyValue) Place {
-	return Place{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
+func placeOf(kv *mvccpb.KeyValue) EntryRef {
+	return EntryRef{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
 }
 
 // load reads one key linearizably. It returns nil if the key does not exist.

@@ -68,14 +68,14 @@ func TestProclaimRejectsARecreatedKey(t *testing.T) {
 		e.grant(0x1)
 		first, err := e.Campaign(e.ctx(), name, 0x1, []byte("first"))
 		check(t, err)
-		_, err = e.Resign(e.ctx(), first.Place)
+		_, err = e.Resign(e.ctx(), first.EntryRef)
 		check(t, err)
 		second, err := e.Campaign(e.ctx(), name, 0x1, []byte("second"))
 		check(t, err)
 		if second.Key != first.Key {
 			t.Fatalf("the keys differ: %q and %q", first.Key, second.Key)
 		}
-		if _, err := e.Proclaim(e.ctx(), first.Place, []byte("late")); !errors.Is(err, ErrNotLeader) {
+		if _, err := e.Proclaim(e.ctx(), first.EntryRef, []byte("late")); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("proclaim with the old token: %v, want ErrNotLeader", err)
 		}
 		if kv, _, err := e.Leader(e.ctx(), name); err != nil || string(kv.Value) != "second" {

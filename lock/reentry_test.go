@@ -12,7 +12,7 @@ func TestReentryWithTheSessionOfTheGrant(t *testing.T) {
 			for _, wait := range []time.Duration{0, time.Minute} {
 				r := &Request{Name: "l", Client: client, ID: wait.String(), Session: outer.Lease, Wait: wait}
 				for _, inner := range []*Grant{e.take(r), e.take(r)} {
-					if inner.Place != outer.Place || inner.Holds != 2 {
+					if inner.EntryRef != outer.EntryRef || inner.Holds != 2 {
 						e.t.Fatalf("%+v, then %+v", outer, inner)
 					}
 				}

@@ -51,7 +51,7 @@ func TestRefusedCallsLeaveNoLease(t *testing.T) {
 			"Lock":              func(ctx context.Context) error { return errOf(e.Lock(ctx, []byte("l"), 0)) },
 			"Lock with a lease": func(ctx context.Context) error { return errOf(e.Lock(ctx, []byte("l"), 1)) },
 			"Campaign":          func(ctx context.Context) error { return errOf(e.Campaign(ctx, []byte("l"), 0, nil)) },
-			"Proclaim":          func(ctx context.Context) error { return errOf(e.Proclaim(ctx, Place{Key: "l/1"}, nil)) },
+			"Proclaim":          func(ctx context.Context) error { return errOf(e.Proclaim(ctx, EntryRef{Key: "l/1"}, nil)) },
 			"Acquire":           func(ctx context.Context) error { return errOf(e.Acquire(ctx, ask("a"))) },
 			"Acquire with a delay": func(ctx context.Context) error {
 				return errOf(e.Acquire(ctx, &Request{Name: "l", TTL: DefaultTTL * time.Second, Delay: time.Second}))

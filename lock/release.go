@@ -44,7 +44,7 @@ func checkRelease(name, client string, token int64, request string) error {
 // releaseCommand returns the command that releases a hold, or nil if there is nothing to do, and the holds that
 // are left. It changes e, which may be nil.
 func (e *Standing) releaseCommand(client, request string) (_ *lockcmd.Command, holds int, _ error) {
-	if e == nil || e.Guards {
+	if e == nil || e.Auxiliary {
 		return nil, 0, nil
 	}
 	if e.Client != client {
@@ -101,7 +101,7 @@ func (s *Service) ForceRelease(ctx context.Context, name string, token int64, re
 	for more := true; more && err == nil; e = nil {
 		err = s.update(ctx, e, load, func(e *Standing) (*lockcmd.Command, error) {
 			// An expired holder can leave both a lock-delay key and a hold key.
-			more = e != nil && e.Guards
+			more = e != nil && e.Auxiliary
 			if e == nil {
 				return nil, nil
 			}
@@ -117,7 +117,7 @@ const reasonSuffix = "-latchkey.reason"
 
 // recordReason puts the reason for a force-release into the history of a queue.
 func (s *Service) recordReason(ctx context.Context, e *Standing, load func() (*Standing, error), reason string) error {
-	if len(e.Calls) == 0 && !e.Guards {
+	if len(e.Calls) == 0 && !e.Auxiliary {
 		// The value belongs to the entry's owner, and an election's observers read it. So the reason goes
 		// into a key that is put and deleted at one revision: no read ever sees it, and it blocks nobody.
 		// etcd's calls cannot express that, so the reason is lost if the command is unsupported.

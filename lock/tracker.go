@@ -401,7 +401,7 @@ func (tr *tracker) position() {
 				w.move(Position{before, tr.rev})
 			}
 		}
-		if !e.Guards {
+		if !e.Auxiliary {
 			before++
 		}
 	}

@@ -37,7 +37,7 @@ const (
 // Event is something that has happened in a queue.
 type Event struct {
 	Kind EventKind
-	Place
+	EntryRef
 	Entry
 }
 
@@ -139,14 +139,14 @@ const ttlCheckMargin = time.Second
 func (v *viewer) learn(ctx context.Context) time.Duration {
 	now, next := v.s.now(), progressInterval
 	for e := v.queue.First(); e != nil && e.Holds; e = e.Next() {
-		if v.entries[e.Name].Guards {
+		if v.entries[e.Name].Auxiliary {
 			continue
 		}
 		end, ok := v.ends[e.Name]
 		if !ok || end.Sub(now) <= ttlCheckMargin {
 			// What can't be asked is asked again. A lease that was never seen may have been gone
 			// with a release.
-			if left, there, err := v.s.remaining(ctx, v.entries[e.Name].Place); err == nil && there {
+			if left, there, err := v.s.remaining(ctx, v.entries[e.Name].EntryRef); err == nil && there {
 				end = now.Add(left)
 				v.ends[e.Name] = end
 			}
@@ -195,7 +195,7 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (ou
 			v.entries[of] = p
 		}
 		if asEntryEvent(v.prefix, ev).Type == mvccpb.Event_DELETE {
-			if e := v.queue.Get(key); e != nil && !v.entries[key].Guards {
+			if e := v.queue.Get(key); e != nil && !v.entries[key].Auxiliary {
 				out = append(out, v.gone(ctx, e, rev))
 			}
 			v.queue.Delete(key, ev.Kv.ModRevision)
@@ -203,8 +203,8 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (ou
 			delete(v.ends, key)
 			continue
 		}
-		p := Event{Kind: Queued, Place: placeOf(ev.Kv), Entry: queue.EntryOf(ev.Kv)}
-		if v.queue.Get(key) == nil && !p.Guards {
+		p := Event{Kind: Queued, EntryRef: placeOf(ev.Kv), Entry: queue.EntryOf(ev.Kv)}
+		if v.queue.Get(key) == nil && !p.Auxiliary {
 			out = append(out, p)
 		}
 		if was := v.entries[key]; was.Lease != p.Lease || was.TTL != p.TTL {
@@ -214,7 +214,7 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (ou
 		v.queue.Put(ev.Kv)
 	}
 	v.queue.Advance(func(e *queue.Key) {
-		if p := v.entries[e.Name]; !p.Guards {
+		if p := v.entries[e.Name]; !p.Auxiliary {
 			p.Kind = Granted
 			out = append(out, p)
 		}
@@ -237,7 +237,7 @@ func (v *viewer) gone(ctx context.Context, e *queue.Key, rev int64) Event {
 		p.Kind = Released // its lease was too young to expire
 	default:
 		p.Kind = Ended
-		left, err := v.s.Remaining(ctx, p.Place)
+		left, err := v.s.Remaining(ctx, p.EntryRef)
 		switch {
 		case err != nil:
 		case left > 0:

@@ -285,7 +285,7 @@ func BenchmarkHolds(b *testing.B) {
 			key := func(kind string) keys.Set {
 				return keys.NewSet(keys.Point(fmt.Appendf(nil, "bench/%06x/%s", i*7919, kind)))
 			}
-			w.Hold(fmt.Sprintf("%024d", i), 0, key("read"), key("written"))
+			w.LockKeys(fmt.Sprintf("%024d", i), 0, key("read"), key("written"))
 		}
 		e.apply(func(w *Writer) {
 			for i := range n {

@@ -796,13 +796,13 @@ func TestStream(t *testing.T) {
 func TestNumbers(t *testing.T) {
 	e := memEnv(t)
 	e.apply(func(w *Writer) {
-		if resp, err := w.Put(&pb.PutRequest{Key: []byte("a")}, Opts{Number: 10, Want: true}); err != nil || resp.Header.Revision != 10 {
+		if resp, err := w.Put(&pb.PutRequest{Key: []byte("a")}, Opts{Revision: 10, Want: true}); err != nil || resp.Header.Revision != 10 {
 			t.Errorf("put: %v, %v", resp, err)
 		}
-		if resp, err := w.DeleteRange(&pb.DeleteRangeRequest{Key: []byte("zz")}, Opts{Number: 20, Want: true}); err != nil || resp.Header.Revision != 20 {
+		if resp, err := w.DeleteRange(&pb.DeleteRangeRequest{Key: []byte("zz")}, Opts{Revision: 20, Want: true}); err != nil || resp.Header.Revision != 20 {
 			t.Errorf("delete of nothing: %v, %v", resp, err)
 		}
-		if rev, n, err := w.DeleteKeys([][]byte{[]byte("zz"), []byte("a"), []byte("a")}, Opts{Number: 30}); rev != 30 || n != 1 || err != nil {
+		if rev, n, err := w.DeleteKeys([][]byte{[]byte("zz"), []byte("a"), []byte("a")}, Opts{Revision: 30}); rev != 30 || n != 1 || err != nil {
 			t.Errorf("delete keys: %d, %d, %v", rev, n, err)
 		}
 	})

@@ -52,7 +52,7 @@ func (c *catchUp) mergeJournaled() {
 	takeBelow := func(rev int64) {
 		for ; next < len(events) && events[next].Kv.ModRevision < rev; next++ {
 			c.events = append(c.events, events[next])
-			if c.w.opts.Places {
+			if c.w.opts.SubRevisions {
 				c.subs = append(c.subs, subs[next])
 			}
 		}
@@ -64,7 +64,7 @@ func (c *catchUp) mergeJournaled() {
 		}
 		takeBelow(l.at.rev)
 		c.events = append(c.events, l.event)
-		if c.w.opts.Places {
+		if c.w.opts.SubRevisions {
 			c.subs = append(c.subs, l.at.sub)
 		}
 	}

@@ -149,7 +149,7 @@ func TestResolvedNeverFalls(t *testing.T) {
 	e := memEnv(t)
 	const rev, rounds = 1_000_000, 3000
 	e.apply(func(w *Writer) {
-		if _, err := w.Put(&pb.PutRequest{Key: []byte("k")}, Opts{Number: rev}); err != nil {
+		if _, err := w.Put(&pb.PutRequest{Key: []byte("k")}, Opts{Revision: rev}); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -119,7 +119,7 @@ func (r *randomReplica) applyCommands(count int) {
 }
 
 func (r *randomReplica) command(w *Writer) {
-	o := Opts{Want: true, Number: w.Rev() + 1 + r.common.Int64N(2), ShortLived: r.journaled && r.local.IntN(8) > 0}
+	o := Opts{Want: true, Revision: w.Rev() + 1 + r.common.Int64N(2), ShortLived: r.journaled && r.local.IntN(8) > 0}
 	key, past := churnKey(r.common), r.revBetween(w.Compacted(), w.Rev())
 	from, end := churnSpan(r.common)
 	locked := func(key, end []byte) bool { return w.Meets(nil, []keys.Span{keys.FromRange(key, end)}) }
@@ -128,13 +128,13 @@ func (r *randomReplica) command(w *Writer) {
 		r.record(w.Compact(past))
 	case n < 3 && !keys.FromRange(from, end).Unbounded() && !locked(from, end):
 		txn := &preparedTxn{id: fmt.Sprint(r.common.Uint64()), key: from, end: end}
-		w.Hold(txn.id, 0, nil, keys.Set{keys.FromRange(from, end)})
+		w.LockKeys(txn.id, 0, nil, keys.Set{keys.FromRange(from, end)})
 		r.prepared = append(r.prepared, txn)
 	case n < 7 && len(r.prepared) > 0:
-		r.advanceTxn(w, o.Number)
+		r.advanceTxn(w, o.Revision)
 	case locked(key, nil): // the remaining commands write key
 	case n == 7:
-		mustSucceed(r.t, w.InsertUnheld(o.Number, []Placed{{Op: opDelete(string(key), "")}}))
+		mustSucceed(r.t, w.InsertUnheld(o.Revision, []Placed{{Op: opDelete(string(key), "")}}))
 	case n == 8:
 		leased := [][]byte{key}
 		if other := churnKey(r.common); !locked(other, nil) {
@@ -222,7 +222,7 @@ func (r *randomReplica) observeReads() {
 
 // observeWatch replays history from just before, at or just after the compaction revision.
 func (r *randomReplica) observeWatch() {
-	o := WatchOptions{Start: max(r.e.s.Compacted(), 1) + r.common.Int64N(3) - 1, PrevKV: true, Places: true}
+	o := WatchOptions{Start: max(r.e.s.Compacted(), 1) + r.common.Int64N(3) - 1, PrevKV: true, SubRevisions: true}
 	o.Key, o.End = churnSpan(r.common)
 	r.e.s.scanLimits.step = []int{2, 40, 1000}[r.local.IntN(3)]
 	r.seen = append(r.seen, replayEvents(r.t, r.e.s, o)...)

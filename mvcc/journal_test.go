@@ -47,11 +47,11 @@ func churn(t *testing.T, e *env, r *rand.Rand, journaled bool) (seen []string) {
 	e.apply(func(w *Writer) {
 		w.LimitBatch(r.IntN(3) * 50)
 		for range 1 + r.IntN(6) {
-			key, o := churnKey(r), Opts{Want: true, ShortLived: r.IntN(8) > 0 && journaled, Number: w.Rev() + 1 + r.Int64N(2)}
+			key, o := churnKey(r), Opts{Want: true, ShortLived: r.IntN(8) > 0 && journaled, Revision: w.Rev() + 1 + r.Int64N(2)}
 			from, end := churnSpan(r)
 			past := w.Rev() - r.Int64N(w.Rev()-max(w.Compacted(), 1)+1)
 			put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{
-				Key: key, Value: bytes.Repeat(fmt.Append(nil, o.Number), []int{0, 1, 1, 1, 1, 70, 70, 600}[r.IntN(8)]), Lease: 1 + r.Int64N(2), PrevKv: true,
+				Key: key, Value: bytes.Repeat(fmt.Append(nil, o.Revision), []int{0, 1, 1, 1, 1, 70, 70, 600}[r.IntN(8)]), Lease: 1 + r.Int64N(2), PrevKv: true,
 			}}}
 			del := func(key, end []byte) *pb.RequestOp {
 				return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: true}}}
@@ -111,7 +111,7 @@ func replayEvents(t *testing.T, s *Store, o WatchOptions) (seen []string) {
 			return seen
 		}
 		for i, ev := range b.Events {
-			seen = append(seen, fmt.Sprint(b.Places[i], wire(ev)))
+			seen = append(seen, fmt.Sprint(b.SubRevisions[i], wire(ev)))
 		}
 	}
 }
@@ -142,7 +142,7 @@ func observeRun(t *testing.T, seed uint64, journaled bool) (seen []string) {
 		export.Close()
 		key, end := churnSpan(r)
 		e.s.scanLimits.step = []int{2, 40, 1000}[r.IntN(3)]
-		seen = append(seen, replayEvents(t, e.s, WatchOptions{Key: key, End: end, Start: max(e.s.Compacted(), 1) + r.Int64N(3) - 1, PrevKV: true, Places: true})...)
+		seen = append(seen, replayEvents(t, e.s, WatchOptions{Key: key, End: end, Start: max(e.s.Compacted(), 1) + r.Int64N(3) - 1, PrevKV: true, SubRevisions: true})...)
 		switch r.IntN(5) {
 		case 0:
 			e.sweepAll()
@@ -206,7 +206,7 @@ func TestJournalUnderConcurrentReads(t *testing.T) {
 	for rev := int64(0); rev <= count; {
 		rev = e.s.Rev()
 		from := max(rev-12, 2)
-		events := replayEvents(t, e.s, WatchOptions{Key: []byte("l/"), End: fmt.Appendf(nil, "l/%04d", rev-1), Start: from, Places: true})
+		events := replayEvents(t, e.s, WatchOptions{Key: []byte("l/"), End: fmt.Appendf(nil, "l/%04d", rev-1), Start: from, SubRevisions: true})
 		past := e.mustGet(&pb.RangeRequest{Key: fmt.Appendf(nil, "l/%04d", from-2), RangeEnd: []byte("l0"), Revision: rev})
 		if want := int(rev - from + 1); len(events) != want || len(past.Kvs) != want {
 			t.Fatalf("%d events and %d keys from revision %d to %d", len(events), len(past.Kvs), from, rev)
@@ -223,7 +223,7 @@ func TestJournalIndexSkipsSegments(t *testing.T) {
 			cycle(e, "m/1", false)
 		}
 	}
-	events := replayEvents(t, e.s, WatchOptions{Key: []byte("m/"), End: []byte("m0"), Start: 1, Places: true})
+	events := replayEvents(t, e.s, WatchOptions{Key: []byte("m/"), End: []byte("m0"), Start: 1, SubRevisions: true})
 	if scanned := e.s.counters.scanned.Load() * journalPerRecord; len(events) != 2 || scanned > cycles/2 {
 		t.Errorf("%d events after examining %d changes", len(events), scanned)
 	}

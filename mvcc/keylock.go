@@ -42,14 +42,14 @@ func (st *state) readable(span keys.Span) int64 {
 	return st.rev
 }
 
-// Holds reports whether the transaction with this ID has a key lock.
-func (w *Writer) Holds(id string) bool {
+// HasKeyLock reports whether the transaction with this ID has a key lock.
+func (w *Writer) HasKeyLock(id string) bool {
 	_, ok := w.s.keyLocks.byID.Get(id)
 	return ok
 }
 
-// HoldsAny reports whether any transaction has a key lock.
-func (w *Writer) HoldsAny() bool { return w.s.keyLocks.len() > 0 }
+// HasAnyKeyLock reports whether any transaction has a key lock.
+func (w *Writer) HasAnyKeyLock() bool { return w.s.keyLocks.len() > 0 }
 
 // Meets reports whether a command that reads and writes these spans conflicts with a key lock. A write conflicts with
 // any lock, and a read with an exclusive one.
@@ -62,9 +62,9 @@ func (s *Store) Met(reads, writes []keys.Span) (ids []string) {
 	return s.state.Load().keyLocks.conflictingIDs(reads, writes)
 }
 
-// AwaitSettled blocks until ready returns true. It calls ready again whenever the published key locks
+// AwaitKeyLocks blocks until ready returns true. It calls ready again whenever the published key locks
 // change, and after AskAgain.
-func (s *Store) AwaitSettled(ctx context.Context, ready func() bool) error {
+func (s *Store) AwaitKeyLocks(ctx context.Context, ready func() bool) error {
 	for {
 		changed := s.hub.nextKeyLockChange()
 		if ready() {
@@ -81,7 +81,7 @@ func (s *Store) AwaitSettled(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// Awaited reports whether a caller of AwaitSettled or a parked watcher is waiting for a key lock to be released.
+// Awaited reports whether a caller of AwaitKeyLocks or a parked watcher is waiting for a key lock to be released.
 func (s *Store) Awaited() bool {
 	if s.awaiting.Load() > 0 {
 		return true
@@ -91,16 +91,16 @@ func (s *Store) Awaited() bool {
 	return len(s.hub.parked) > 0
 }
 
-// AskAgain makes the callers of AwaitSettled recheck their conditions.
+// AskAgain makes the callers of AwaitKeyLocks recheck their conditions.
 func (s *Store) AskAgain() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.hub.wakeKeyLockWaitersLocked()
 }
 
-// Hold takes a key lock for a transaction, until Insert or Release. The caller must have checked for conflicts (Meets),
+// LockKeys takes a key lock for a transaction, until Insert or Release. The caller must have checked for conflicts (Meets),
 // and must never reuse id. The lock's bound is max(above, w.Rev()); the transaction must commit at a higher revision.
-func (w *Writer) Hold(id string, above int64, shared, exclusive keys.Set) {
+func (w *Writer) LockKeys(id string, above int64, shared, exclusive keys.Set) {
 	l := &keyLock{id: id, bound: max(above, w.rev), shared: shared, exclusive: exclusive}
 	w.s.keyLockRecords.Set([]byte(id), l.append(make([]byte, 0, usualKeyLockLen)))
 	w.s.keyLocks.add(l)

@@ -31,7 +31,7 @@ func TestWatcherStopsAtAKeyLock(t *testing.T) {
 	}
 	var rev int64
 	e.apply(func(w *Writer) {
-		w.Hold("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
+		w.LockKeys("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
 		rev = w.Rev() + 1
 		w.Reach(rev)
 	})
@@ -56,7 +56,7 @@ func TestKeyLockConflicts(t *testing.T) {
 	e := memEnv(t)
 	point := func(key string) []keys.Span { return []keys.Span{keys.Point([]byte(key))} }
 	e.apply(func(w *Writer) {
-		w.Hold("t", 0, keys.NewSet(point("shared")...), keys.NewSet(point("exclusive")...))
+		w.LockKeys("t", 0, keys.NewSet(point("shared")...), keys.NewSet(point("exclusive")...))
 		for key, want := range map[string]struct{ read, write bool }{"free": {}, "shared": {false, true}, "exclusive": {true, true}} {
 			if read, write := w.Meets(point(key), nil), w.Meets(nil, point(key)); read != want.read || write != want.write {
 				t.Errorf("%s key: a read conflicts: %t, a write: %t; want %+v", key, read, write, want)

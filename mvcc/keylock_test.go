@@ -111,8 +111,8 @@ func (x *holdMachine) begin(t *rapid.T) {
 	h.id = fmt.Sprint(rapid.IntRange(0, 9).Draw(t, "id"), ".", x.n)
 	above := x.m.rev + rapid.Int64Range(-1, 3).Draw(t, "above")
 	h.bound = max(x.m.rev, above)
-	x.writer().Hold(h.id, above, keys.NewSet(h.shared...), keys.NewSet(h.exclusive...))
-	if !x.w.Holds(h.id) {
+	x.writer().LockKeys(h.id, above, keys.NewSet(h.shared...), keys.NewSet(h.exclusive...))
+	if !x.w.HasKeyLock(h.id) {
 		t.Fatalf("%s holds nothing", h.id)
 	}
 	x.transactions = append(x.transactions, h)
@@ -136,7 +136,7 @@ func (x *holdMachine) abort(t *rapid.T) {
 	}
 	for range 2 {
 		x.writer().Release(h.id)
-		if x.w.Holds(h.id) {
+		if x.w.HasKeyLock(h.id) {
 			t.Fatalf("%s still holds keys", h.id)
 		}
 	}
@@ -190,7 +190,7 @@ func (x *holdMachine) commitOne(t *rapid.T) {
 			x.inserted(t, i, n)
 		}
 	})
-	if x.w.Rev() != x.m.rev || x.w.Holds(h.id) {
+	if x.w.Rev() != x.m.rev || x.w.HasKeyLock(h.id) {
 		t.Fatalf("revision %d after an insertion at %d, want %d", x.w.Rev(), rev, x.m.rev)
 	}
 	sameLeases(t, x.leases.attached, x.m.attached())
@@ -301,7 +301,7 @@ func TestHoldRecord(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
 	e.apply(func(w *Writer) {
-		w.Hold("x", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
+		w.LockKeys("x", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
 	})
 	restart := func() {
 		e.close()
@@ -335,7 +335,7 @@ func TestHoldsAfterReload(t *testing.T) {
 	hold := func(id string) {
 		e.apply(func(w *Writer) {
 			w.AllowDeltas()
-			w.Hold(id, 0, nil, keys.NewSet(keys.Point([]byte(id))))
+			w.LockKeys(id, 0, nil, keys.NewSet(keys.Point([]byte(id))))
 		})
 	}
 	open := func() {

@@ -176,7 +176,7 @@ func (x *machine) writer() *Writer {
 func (x *machine) opts(t *rapid.T) Opts {
 	o := Opts{Want: rapid.IntRange(0, 5).Draw(t, "want") > 0, ShortLived: rapid.IntRange(0, 3).Draw(t, "short-lived") < 3}
 	if x.promised > x.m.rev || rapid.IntRange(0, 5).Draw(t, "ordered") == 0 {
-		o.Number = max(x.m.rev, x.promised) + rapid.Int64Range(1, 3).Draw(t, "gap")
+		o.Revision = max(x.m.rev, x.promised) + rapid.Int64Range(1, 3).Draw(t, "gap")
 	}
 	return o
 }
@@ -198,7 +198,7 @@ func (x *machine) put(t *rapid.T) {
 	if x.meets(t, nil, []keys.Span{keys.Point(req.Key)}) {
 		return
 	}
-	c := x.m.begin(&x.leases, o.Number)
+	c := x.m.begin(&x.leases, o.Revision)
 	got, err := w.Put(req, o)
 	want := c.checkPut(req)
 	if want == nil {
@@ -214,7 +214,7 @@ func (x *machine) delete(t *rapid.T) {
 	if x.meets(t, nil, []keys.Span{keys.FromRange(req.Key, req.RangeEnd)}) {
 		return
 	}
-	c := x.m.begin(&x.leases, o.Number)
+	c := x.m.begin(&x.leases, o.Revision)
 	got, err := w.DeleteRange(req, o)
 	a := c.del(req)
 	a.Header.Revision = c.reached()
@@ -234,7 +234,7 @@ func (x *machine) deleteKeys(t *rapid.T) {
 	if x.meets(t, nil, spans) {
 		return
 	}
-	c := x.m.begin(&x.leases, o.Number)
+	c := x.m.begin(&x.leases, o.Revision)
 	var victims [][]byte
 	before := len(c.now)
 	present := make(map[string]*mvccpb.KeyValue)
@@ -268,7 +268,7 @@ func (x *machine) transact(t *rapid.T) {
 	if x.meets(t, reads, writes) {
 		return
 	}
-	c := x.m.begin(&x.leases, o.Number)
+	c := x.m.begin(&x.leases, o.Revision)
 	got, err := w.Txn(req, o)
 	want := c.checkTxn(req)
 	if want == nil {

@@ -101,7 +101,7 @@ func (h *hub) nextKeyLockChange() <-chan struct{} {
 	return h.keyLocksChanged
 }
 
-// wakeKeyLockWaitersLocked wakes the callers of Group.Held and Store.AwaitSettled. h.mu must be held.
+// wakeKeyLockWaitersLocked wakes the callers of Group.Held and Store.AwaitKeyLocks. h.mu must be held.
 func (h *hub) wakeKeyLockWaitersLocked() {
 	for g := range h.awaitingKeyLocks {
 		g.signal()

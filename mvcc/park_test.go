@@ -25,7 +25,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 				var rev int64
 				held := keys.NewSet(keys.Point([]byte("b")))
 				e.apply(func(w *Writer) {
-					w.Hold("t", 0, nil, held)
+					w.LockKeys("t", 0, nil, held)
 				})
 				e.put("c", "2")
 				e.apply(func(w *Writer) {
@@ -121,7 +121,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	id := func(i int) string { return fmt.Sprint("b", i) } // of a transaction, and the key that it puts
 	hold := func(i int) {
 		e.apply(func(w *Writer) {
-			w.Hold(id(i), 0, nil, keys.NewSet(keys.Point([]byte(id(i)))))
+			w.LockKeys(id(i), 0, nil, keys.NewSet(keys.Point([]byte(id(i)))))
 		})
 	}
 	const rounds = 5
@@ -162,7 +162,7 @@ func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 	defer g.Close()
 	g.Add(1, WatchOptions{Key: []byte("b"), PrevKV: true})
 	e.apply(func(w *Writer) {
-		w.Hold("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
+		w.LockKeys("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
 	})
 	e.apply(func(w *Writer) {
 		if err := errors.Join(w.Insert("t", rev, []Placed{{Op: opPut("b", "2")}}), w.Compact(rev)); err != nil {
@@ -193,7 +193,7 @@ func TestWatchersBelowTheBoundOfAHold(t *testing.T) {
 	defer g.Close()
 	g.Add(1, WatchOptions{Key: []byte("a"), End: []byte("d")})
 	e.apply(func(w *Writer) {
-		w.Hold("t", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
+		w.LockKeys("t", 4, nil, keys.NewSet(keys.Point([]byte("a"))))
 	})
 	if _, ok, err := g.Poll(); ok || err != nil {
 		t.Fatalf("an event: %v, %v", ok, err)
@@ -221,7 +221,7 @@ func TestProgressWaitsForHolds(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
 	e.apply(func(w *Writer) {
-		w.Hold("t", 2, nil, keys.NewSet(keys.Point([]byte("x"))))
+		w.LockKeys("t", 2, nil, keys.NewSet(keys.Point([]byte("x"))))
 	})
 	rev := e.put("b", "1")
 	g := e.s.NewGroup()

@@ -173,7 +173,7 @@ func TestSharedScansMissNoLateCommit(t *testing.T) {
 	e.s.scanLimits.seekKeys = 0
 	e.put("quiet/0", "")
 	e.apply(func(w *Writer) {
-		w.Hold("txn", 2, nil, keys.NewSet(keys.Point([]byte("held/0"))))
+		w.LockKeys("txn", 2, nil, keys.NewSet(keys.Point([]byte("held/0"))))
 		w.Reach(10)
 	})
 	e.putMany("busy/", 1000)

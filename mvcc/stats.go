@@ -15,8 +15,8 @@ type Stats struct {
 	// Lagging is the number of watchers that read history, and Queued the number of
 	// events that wait to be polled.
 	Lagging, Queued int64
-	// Holds is the number of cross-shard transactions that have key locks.
-	Holds int
+	// KeyLocks is the number of cross-shard transactions that have key locks.
+	KeyLocks int
 }
 
 // counters holds the store's atomics that readers and the Writer update, mostly for Stats.
@@ -35,7 +35,7 @@ func (s *Store) Stats() Stats {
 	stats := Stats{
 		Keys: int64(st.cur.Len()), Compacted: st.compact,
 		Puts: c.puts.Load(), Deletes: c.deletes.Load(), Ranges: c.ranges.Load(), Txns: c.txns.Load(),
-		PutBytes: c.putBytes.Load(), Swept: c.swept.Load(), Holds: st.keyLocks.len(),
+		PutBytes: c.putBytes.Load(), Swept: c.swept.Load(), KeyLocks: st.keyLocks.len(),
 	}
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()

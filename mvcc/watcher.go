@@ -30,8 +30,8 @@ type WatchOptions struct {
 	PrevValueLimit int
 	// NoPut and NoDelete leave out events of a kind.
 	NoPut, NoDelete bool
-	// Places requests the events' sub-revisions in WatchBatch.Places.
-	Places bool
+	// SubRevisions requests the events' sub-revisions in WatchBatch.Places.
+	SubRevisions bool
 }
 
 // WatchBatch is one delivery of events to a watcher.
@@ -41,8 +41,8 @@ type WatchBatch struct {
 	// Events are ordered by revision and then by operation. A revision is never split across batches. Watchers share
 	// the events, so they must not be changed.
 	Events []*mvccpb.Event
-	// Places are the events' sub-revisions, if requested. They order the events of a revision across shards (see Before).
-	Places []uint32
+	// SubRevisions are the events' sub-revisions, if requested. They order the events of a revision across shards (see Before).
+	SubRevisions []uint32
 	// Rev is the header's revision: the last event's for live events, or the watched keys' resolved revision for history.
 	Rev int64
 	// CompactRev, unless 0, is the compaction revision that has canceled the watcher. No batch follows. Until it is
@@ -141,7 +141,7 @@ type sharedEvents struct {
 
 // addSub records an event's sub-revision, if the watcher requested them.
 func (q *queued) addSub(w *watcher, sub uint32) {
-	if w.opts.Places {
+	if w.opts.SubRevisions {
 		q.subs = append(q.subs, sub)
 	}
 }
@@ -208,7 +208,7 @@ func (w *watcher) enqueueLocked(e *liveEvent) bool {
 
 // queueHistoryLocked queues a batch that a step has read. hub.mu must be held.
 func (w *watcher) queueHistoryLocked(b WatchBatch, size int) {
-	w.queue = append(w.queue, queued{rev: b.Events[0].Kv.ModRevision, header: b.Rev, events: b.Events, subs: b.Places, bytes: size})
+	w.queue = append(w.queue, queued{rev: b.Events[0].Kv.ModRevision, header: b.Rev, events: b.Events, subs: b.SubRevisions, bytes: size})
 	w.bytes += size
 	w.group.s.hub.queued += len(b.Events)
 	w.group.unread++
@@ -326,7 +326,7 @@ func (w *watcher) takeLocked() WatchBatch {
 	default:
 		w.queue = w.queue[:0]
 	}
-	return WatchBatch{ID: w.id, Events: q.events, Places: q.subs, Rev: q.header}
+	return WatchBatch{ID: w.id, Events: q.events, SubRevisions: q.subs, Rev: q.header}
 }
 
 // takeBacklogLocked dequeues several live batches of a paced watcher and merges them, within the limits of a history
@@ -343,7 +343,7 @@ func (w *watcher) takeBacklogLocked() WatchBatch {
 			break
 		}
 		next := w.takeLocked()
-		b.Events, b.Places, b.Rev = append(b.Events, next.Events...), append(b.Places, next.Places...), next.Rev
+		b.Events, b.SubRevisions, b.Rev = append(b.Events, next.Events...), append(b.SubRevisions, next.SubRevisions...), next.Rev
 	}
 	return b
 }

@@ -186,7 +186,7 @@ func (j *journal) logState(state *system.State) {
 		} else if n.Leaving && !before.Leaving {
 			j.log.Info("member is being removed", j.node(n.ID))
 		}
-		if n.Instance != "" && was.Nodes[n.ID].Instance == "" {
+		if n.DataDirID != "" && was.Nodes[n.ID].DataDirID == "" {
 			j.log.Info("node joined", j.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
 		}
 	}

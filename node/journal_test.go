@@ -71,7 +71,7 @@ func TestJournal(t *testing.T) {
 			}
 			return a
 		}}))
-		nodes := map[uint64]system.NodeRecord{1: {ID: 1, Name: "n1", Instance: "a"}, 2: {ID: 2, Name: "n2", PeerURLs: []string{"http://b"}}}
+		nodes := map[uint64]system.NodeRecord{1: {ID: 1, Name: "n1", DataDirID: "a"}, 2: {ID: 2, Name: "n2", PeerURLs: []string{"http://b"}}}
 		w := &watched{
 			state: &system.State{Nodes: nodes, Auth: auth.New()}, changed: make(chan struct{}),
 			led: leading{1, 2}, data: map[uint64]uint64{2: 1, 3: 2, 4: 0},
@@ -123,7 +123,7 @@ func TestJournal(t *testing.T) {
 		said()
 
 		w.show(func(s *system.State) {
-			s.Nodes = map[uint64]system.NodeRecord{1: nodes[1], 2: {ID: 2, Name: "n2", PeerURLs: []string{"http://b"}, Instance: "b"}}
+			s.Nodes = map[uint64]system.NodeRecord{1: nodes[1], 2: {ID: 2, Name: "n2", PeerURLs: []string{"http://b"}, DataDirID: "b"}}
 		})
 		said(`level=INFO msg="node joined" node.name=n2 node.id=2 peer_urls=[http://b]`)
 		full := system.AlarmRecord{Member: 2, Type: pb.AlarmType_NOSPACE}
@@ -156,7 +156,7 @@ func TestJournalBegins(t *testing.T) {
 	users := auth.New()
 	users.Revision, users.Users = 7, map[string]*auth.User{"u": {Name: "u"}}
 	j.logState(&system.State{
-		Nodes: map[uint64]system.NodeRecord{1: {ID: 1, Name: "n1", Instance: "a"}}, Auth: users,
+		Nodes: map[uint64]system.NodeRecord{1: {ID: 1, Name: "n1", DataDirID: "a"}}, Auth: users,
 		Alarms: []system.AlarmRecord{{Member: 1, Type: pb.AlarmType_CORRUPT}},
 	})
 	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "alarm raised") || !strings.Contains(got, "CORRUPT") {

@@ -51,7 +51,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
 		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
-		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), WideWrites: c.WritesOverShards,
+		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), CrossShardWrites: c.WritesOverShards,
 		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
 		Backups: n.backups.store, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		Requests:   keyspace.Limits{MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, QuotaBytes: c.QuotaBytes},

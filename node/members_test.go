@@ -201,7 +201,7 @@ func TestFirstMemberThatNeverStartsIsReplaced(t *testing.T) {
 	c.put("a", "of two")
 	never := uint64(0)
 	for id, n := range c.service().State().Nodes {
-		if n.Instance == "" {
+		if n.DataDirID == "" {
 			never = id
 		}
 	}

@@ -308,11 +308,11 @@ func (u *unsettled) Finish(ctx context.Context, shardID uint64, list []commit.Fi
 	return u.Router.Finish(ctx, shardID, list)
 }
 
-func (u *unsettled) Settled(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error) {
+func (u *unsettled) ResolveTransaction(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error) {
 	if err := u.await(ctx); err != nil {
 		return commit.Outcome{}, err
 	}
-	return u.Router.Settled(ctx, home, id)
+	return u.Router.ResolveTransaction(ctx, home, id)
 }
 
 func (u *unsettled) End(ctx context.Context, home uint64, ref lease.Ref) error {
@@ -376,7 +376,7 @@ func TestRecoverSettles(t *testing.T) {
 	for _, key := range []string{"c", "d"} {
 		// Only the router coordinates; this one is of a node that is gone.
 		step := &shard.Step{Patient: true, Prepare: &commit.Prepare{
-			ID: commit.ID{Node: 9, Boot: 1, Counter: 1}, Open: 1, Home: ids["c"], Writes: keys.NewSet(keys.Point([]byte(key + "/y"))),
+			ID: commit.ID{Node: 9, Boot: 1, Counter: 1}, Open: 1, Primary: ids["c"], Writes: keys.NewSet(keys.Point([]byte(key + "/y"))),
 		}}
 		_, err := c.shardOf(key).Take(t.Context(), nil, step)
 		check(t, err)
@@ -394,7 +394,7 @@ func TestRecoverSettles(t *testing.T) {
 	c.level()
 	c.stop(c.machines...)
 	r, file := recovered(t, c.machines[2])
-	if s := r.Settled; s.Finished != 3 || s.Dropped != 1 || len(s.Torn) > 0 {
+	if s := r.Resolution; s.Finished != 3 || s.Dropped != 1 || len(s.Torn) > 0 {
 		t.Errorf("settled %+v", s)
 	}
 	kvs, leases := contents(t, file)
@@ -481,7 +481,7 @@ func TestRecoverTorn(t *testing.T) {
 				until(t, "the home to forget the transaction", func() bool {
 					for _, m := range c.machines[:2] {
 						for _, d := range m.node.replicas.Serving() {
-							if u := d.Unsettled(); u.Unfinished > 0 || u.Holds > 0 {
+							if u := d.Unresolved(); u.Unfinished > 0 || u.KeyLocks > 0 {
 								return false
 							}
 						}
@@ -505,8 +505,8 @@ func TestRecoverTorn(t *testing.T) {
 			if !prepared {
 				want = append(want, shard.Torn{Rev: revoked.Header.Revision, ShardID: late})
 			}
-			if !slices.Equal(r.Settled.Torn, want) {
-				t.Errorf("torn %+v, want %+v", r.Settled, want)
+			if !slices.Equal(r.Resolution.Torn, want) {
+				t.Errorf("torn %+v, want %+v", r.Resolution, want)
 			}
 			kvs, leases := contents(t, file)
 			if string(kvs["a/x"].GetValue()) != "after" || string(kvs["d/x"].GetValue()) != "before" || kvs["a/lost"] == nil || kvs["d/ended"] != nil {

@@ -137,7 +137,7 @@ func TestRepairIsAdmittedAfterTheFallback(t *testing.T) {
 	m.node.markingFatal(func(error) {})(errDamaged)
 	c.stop(m)
 	c.start(m)
-	late := system.NodeRecord{Name: m.name, PeerURLs: []string{"http://" + m.peers}, Instance: m.node.startup.Repairs().Damage().Successor, Version: system.Version}
+	late := system.NodeRecord{Name: m.name, PeerURLs: []string{"http://" + m.peers}, DataDirID: m.node.startup.Repairs().Damage().Successor, Version: system.Version}
 	check(t, cluster.EnterMember(t.Context(), late, m.idOf(), cluster.State().Cluster.Members))
 	c.awaitFailure(m, startup.ErrRepairedLate)
 	c.start(m)

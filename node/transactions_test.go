@@ -39,7 +39,7 @@ func TestUnsettledTransactions(t *testing.T) {
 		t.Helper()
 		id := commit.ID{Node: 1, Boot: 1, Counter: counter}
 		take(&shard.Step{Prepare: &commit.Prepare{
-			ID: id, Home: shardmap.FirstDataShard, Writes: keys.NewSet(keys.Point([]byte(key))),
+			ID: id, Primary: shardmap.FirstDataShard, Writes: keys.NewSet(keys.Point([]byte(key))),
 		}})
 		return id
 	}

@@ -58,7 +58,7 @@ func (s *Service) StartBypasses(ctx context.Context) {
 	state := s.node.Cluster.State()
 	for id := range state.Shards {
 		// There are no reports yet, and catching up until the first one could take the last free bytes.
-		if b.exhausted() && b.stores(state, id) && leadership.Majority(state.Holders(id), func(node uint64) bool { return node != s.c.Self }) {
+		if b.exhausted() && b.stores(state, id) && leadership.Majority(state.StoringNodes(id), func(node uint64) bool { return node != s.c.Self }) {
 			b.withdrawals[id] = &withdrawal{reason: layout.FullDisk, paused: true}
 		}
 	}
@@ -83,7 +83,7 @@ func (b *bypasser) round() {
 			continue
 		}
 		if b.exhausted() || b.withdrawals[id] != nil {
-			b.advance(d.Replica(), state.Holders(id))
+			b.advance(d.Replica(), state.StoringNodes(id))
 		}
 		b.withdrawIfStuck(state, d.Replica())
 		if behind := b.owes(d.Replica()); behind && b.withdrawals[id] != nil {

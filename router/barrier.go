@@ -54,7 +54,7 @@ func (s spans) with(other spans) spans {
 type closedNewest struct {
 	now raft.Block
 	// begun lets each coalesced caller wait for only the in-flight writes to its own keys. It is nil unless this node leads.
-	begun *raft.Promised
+	begun *raft.ClosedRevision
 }
 
 func newBarriers(r *Router, d dataShard) *barriers {
@@ -143,7 +143,9 @@ func (r *Router) closeAtLeader(ctx context.Context, d dataShard, rev int64, read
 }
 
 func (r *Router) closeOnce(ctx context.Context, d dataShard, q closeRequest) error {
-	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) { return l.Promise(ctx, q.rev, q.reads.of) })
+	return d.upTo(ctx, func(ctx context.Context, l leader.Leader) (uint64, error) {
+		return l.CloseRevision(ctx, q.rev, q.reads.of)
+	})
 }
 
 // newestRevision gets the newest allocated revision from the oracle. Concurrent calls to a remote oracle are coalesced.
@@ -175,11 +177,11 @@ func (r *Router) closeNewestOnce(ctx context.Context, d dataShard, reads []keys.
 	}
 	err = d.upTo(ctx, func(ctx context.Context, l leader.Leader) (index uint64, err error) {
 		if here, ok := l.(*shard.Data); ok {
-			n.begun, err = here.BeginPromise(ctx, n.now.Newest)
+			n.begun, err = here.BeginCloseRevision(ctx, n.now.Newest)
 			return 0, err
 		}
 		n.begun = nil
-		return l.Promise(ctx, n.now.Newest, reads)
+		return l.CloseRevision(ctx, n.now.Newest, reads)
 	})
 	return n, err
 }

@@ -61,7 +61,7 @@ func (h servingReplica) scopedBarrier(ctx context.Context, scope *shard.Scope) (
 	if err := h.d.scopedBarrier(ctx, scope); err != nil {
 		return nil, err
 	}
-	return &holder.Answer{Confirmed: term != 0 && h.d.Voted().Term == term || len(h.d.PendingHolders(scope.Lease)) == 0}, nil
+	return &holder.Answer{Confirmed: term != 0 && h.d.Voted().Term == term || len(h.d.PendingRegistrations(scope.Lease)) == 0}, nil
 }
 
 // KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.

@@ -15,7 +15,7 @@ func (r *routing) withRemotes(old *routing) *routing {
 		return r
 	}
 	standIns := make(map[uint64]dataShard)
-	for _, p := range r.pieces {
+	for _, p := range r.shardMap {
 		switch id, d := p.Shard, r.replicaOf(p.Shard); {
 		case r.shards[id] == nil:
 			r.shards[id] = r.remoteFor(old, id)

@@ -20,7 +20,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	if err != nil || !req.Physical {
 		return resp, err
 	}
-	if err := r.SweepTo(ctx, req.Revision); err != nil {
+	if err := r.CompactTo(ctx, req.Revision); err != nil {
 		return nil, err
 	}
 	return resp, r.reroute(ctx, func(rt *routing) error {
@@ -36,7 +36,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
 		// errMoved means that the shard has just become ordered, so the system shard must record the compaction.
-		if resp, err := r.compactSolo(ctx, d, req); !errors.Is(err, errMoved) {
+		if resp, err := r.compactUnordered(ctx, d, req); !errors.Is(err, errMoved) {
 			return resp, err
 		}
 	}
@@ -114,9 +114,9 @@ func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev 
 	return err
 }
 
-// compactSolo compacts a shard that counts its own revisions. It returns errMoved if the shard has become ordered,
+// compactUnordered compacts a shard that counts its own revisions. It returns errMoved if the shard has become ordered,
 // because an ordered shard rejects the command.
-func (r *Router) compactSolo(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
+func (r *Router) compactUnordered(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
 		if d.Shape().Ordered {
 			return errMoved
@@ -153,20 +153,20 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 	return resp, nil
 }
 
-// SweepTo asks the leader of each shard with a local replica to adopt the cluster's compaction revision rev, which
+// CompactTo asks the leader of each shard with a local replica to adopt the cluster's compaction revision rev, which
 // starts the physical compaction. For the other shards, their holders do this.
-func (r *Router) SweepTo(ctx context.Context, rev int64) error {
-	return r.reroute(ctx, func(rt *routing) error { return rt.trySweepTo(ctx, rev) })
+func (r *Router) CompactTo(ctx context.Context, rev int64) error {
+	return r.reroute(ctx, func(rt *routing) error { return rt.tryCompactTo(ctx, rev) })
 }
 
-func (r *routing) trySweepTo(ctx context.Context, rev int64) error {
+func (r *routing) tryCompactTo(ctx context.Context, rev int64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, d := range r.local {
 		if d.Compacted() >= rev {
 			continue
 		}
 		g.Go(func() error {
-			return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.SweepTo(ctx, rev) })
+			return r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error { return l.CompactTo(ctx, rev) })
 		})
 	}
 	return g.Wait()

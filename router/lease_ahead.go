@@ -33,11 +33,11 @@ func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl int64, proved RangeFunc, err error) {
 	d, err := r.key(key)
 	if err != nil || d.replica() == nil || id == shard.NoLease {
-		return 0, neverProved, err
+		return 0, neverConfirmed, err
 	}
 	ahead, err := r.renewAndMark(ctx, d, id)
 	passed := func(_ context.Context, at dataShard, _ *shard.Scope) error {
-		if at != d || !d.replica().Passed(ahead.Mark) || d.replica().Frozen() {
+		if at != d || !d.replica().Passed(ahead.BatchID) || d.replica().Frozen() {
 			return errNotPassed
 		}
 		return nil
@@ -51,8 +51,8 @@ func (r *routing) tryRenewAhead(ctx context.Context, id int64, key []byte) (ttl 
 	}, err
 }
 
-// neverProved is the read of a declined renewal.
-func neverProved(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) { return nil, nil }
+// neverConfirmed is the read of a declined renewal.
+func neverConfirmed(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) { return nil, nil }
 
 // renewAndMark renews a lease, and then has the leader of d take a mark.
 func (r *routing) renewAndMark(ctx context.Context, d dataShard, id int64) (shard.Ahead, error) {
@@ -80,12 +80,12 @@ func (r *routing) renewAndMark(ctx context.Context, d dataShard, id int64) (shar
 	if err != nil || marked.Term == 0 {
 		return shard.Ahead{}, err
 	}
-	return shard.Ahead{TTL: renewed.TTL, Mark: marked.Mark}, nil
+	return shard.Ahead{TTL: renewed.TTL, BatchID: marked.BatchID}, nil
 }
 
 func (r *routing) renewAheadAt(ctx context.Context, a access, d dataShard, id int64) (ahead shard.Ahead, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
-		ahead, err = l.RenewAheadAt(ctx, a.epoch(), id)
+		ahead, err = l.RenewAhead(ctx, a.epoch(), id)
 		return a.refused(err)
 	})
 	return ahead, err

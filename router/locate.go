@@ -11,31 +11,31 @@ import (
 
 // Lookups in the shard map. Every request makes several, so they do not allocate.
 
-// pieceOf returns the index of the piece that has a key, or -1 if there is none.
-func (r *routing) pieceOf(key []byte) int {
-	return sort.Search(len(r.pieces), func(i int) bool { return keys.ComparePosition(r.pieces[i].Start, key) > 0 }) - 1
+// spanOf returns the index of the piece that has a key, or -1 if there is none.
+func (r *routing) spanOf(key []byte) int {
+	return sort.Search(len(r.shardMap), func(i int) bool { return keys.ComparePosition(r.shardMap[i].Start, key) > 0 }) - 1
 }
 
 // locate returns the pieces that a span of keys touches. An empty span touches the piece of its start key.
-func (r *routing) locate(s keys.Span) []shardmap.Piece {
-	first := r.pieceOf(s.Start)
+func (r *routing) locate(s keys.Span) []shardmap.Span {
+	first := r.spanOf(s.Start)
 	if first < 0 {
 		return nil
 	}
 	last := first + 1
-	for last < len(r.pieces) && (s.Unbounded() || keys.ComparePosition(r.pieces[last].Start, s.End) < 0) {
+	for last < len(r.shardMap) && (s.Unbounded() || keys.ComparePosition(r.shardMap[last].Start, s.End) < 0) {
 		last++
 	}
-	return r.pieces[first:last]
+	return r.shardMap[first:last]
 }
 
 // key returns the shard that owns a key.
 func (r *routing) key(key []byte) (dataShard, error) {
-	i := r.pieceOf(key)
+	i := r.spanOf(key)
 	if i < 0 {
 		return nil, errUnplaced
 	}
-	return r.only(r.pieces[i : i+1])
+	return r.only(r.shardMap[i : i+1])
 }
 
 // span returns the shard that owns all keys of s, or ErrSeveralShards. An empty span goes to the owner of its start key.
@@ -53,10 +53,10 @@ func (r *routing) span(s keys.Span) (dataShard, error) {
 // lease returns the owning shard of a lease.
 func (r *routing) lease(id int64) (dataShard, error) {
 	at := keys.LeasePositions(id)
-	return r.only(r.pieces.Locate(at.Start, at.End))
+	return r.only(r.shardMap.Locate(at.Start, at.End))
 }
 
-func (r *routing) only(pieces []shardmap.Piece) (dataShard, error) {
+func (r *routing) only(pieces []shardmap.Span) (dataShard, error) {
 	if len(pieces) == 0 {
 		return nil, errUnplaced
 	}
@@ -74,11 +74,11 @@ func (r *routing) only(pieces []shardmap.Piece) (dataShard, error) {
 
 // sole returns the shard of an unsplit keyspace, or nil.
 func (r *routing) sole() dataShard {
-	if len(r.pieces) != 1 {
+	if len(r.shardMap) != 1 {
 		return nil
 	}
-	return r.shards[r.pieces[0].Shard]
+	return r.shards[r.shardMap[0].Shard]
 }
 
 // whole returns the shard that owns the whole keyspace.
-func (r *routing) whole() (dataShard, error) { return r.only(r.pieces) }
+func (r *routing) whole() (dataShard, error) { return r.only(r.shardMap) }

@@ -9,7 +9,7 @@ import (
 )
 
 func routingOf(m shardmap.Map) *routing {
-	r := &routing{pieces: m, shards: make(map[uint64]dataShard)}
+	r := &routing{shardMap: m, shards: make(map[uint64]dataShard)}
 	for _, p := range m {
 		r.shards[p.Shard] = &remoteShard{id: p.Shard}
 	}
@@ -25,13 +25,13 @@ func TestLocateAgreesWithPositions(t *testing.T) {
 		r := routingOf(shardmap.FirstMap(splitsToLocate[:n]))
 		for _, start := range bounds {
 			at := keys.Positions(keys.Point([]byte(start)))
-			if d, err := r.key([]byte(start)); err != nil || d.ShardID() != r.pieces.Locate(at.Start, at.End)[0].Shard {
+			if d, err := r.key([]byte(start)); err != nil || d.ShardID() != r.shardMap.Locate(at.Start, at.End)[0].Shard {
 				t.Errorf("%d splits: the key %q is on %v: %v", n, start, d, err)
 			}
 			for _, end := range bounds {
 				s := keys.Span{Start: []byte(start), End: []byte(end)}
 				at := keys.Positions(s)
-				if got, want := r.locate(s), r.pieces.Locate(at.Start, at.End); !reflect.DeepEqual(got, want) {
+				if got, want := r.locate(s), r.shardMap.Locate(at.Start, at.End); !reflect.DeepEqual(got, want) {
 					t.Errorf("%d splits: [%q, %q) touches %v, want %v", n, start, end, got, want)
 				}
 			}

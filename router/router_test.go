@@ -116,7 +116,7 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 	state := system.State{Map: m, Order: system.OrderRecord{Compacted: -1}, Cluster: system.ClusterRecord{Version: system.Version}}
 	s.Router = New(Config{
 		System: fixedSystem{state}, Replicas: fixedlayout.New(&state, s.shards),
-		Order: order, UserStore: newestUsers{}, Self: 1, Timeout: 7 * time.Second, WideWrites: true,
+		Order: order, UserStore: newestUsers{}, Self: 1, Timeout: 7 * time.Second, CrossShardWrites: true,
 	})
 	for _, d := range s.shards {
 		d.Connect(s.Router)
@@ -148,8 +148,8 @@ func (*tally) IsOracle() bool { return true }
 
 func (o *tally) Newest(ctx context.Context) (raft.Block, error) { return o.Ask(ctx, 0, raft.Leading{}) }
 
-// Prove confirms no leader.
-func (*tally) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
+// CheckClaims confirms no leader.
+func (*tally) CheckClaims(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
 	return raft.Since{}, make([]bool, len(claims)), nil
 }
 
@@ -330,7 +330,7 @@ func TestWideWrites(t *testing.T) {
 			{txn(put("a"), put(long)), `"a" and "` + long[:maxShown] + `"… are split at "m"`},
 		} {
 			_, err := s.Txn(t.Context(), tc.req)
-			var wide *WideError
+			var wide *CrossShardError
 			if !errors.Is(err, ErrSeveralShards) || !errors.As(err, &wide) || wide.Where() != tc.want {
 				t.Errorf("%v: %v, want %s", tc.req, err, tc.want)
 			}

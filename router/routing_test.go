@@ -21,7 +21,7 @@ func TestBarrierOutlastsItsShard(t *testing.T) {
 	r := New(Config{System: fixedSystem{state}, Replicas: fixedlayout.New(&state, nil)})
 	defer r.Close()
 	r.current.Store(&routing{Router: r, shards: map[uint64]dataShard{99: fencedShard{}}})
-	if err := r.ProveUsers(t.Context(), auth.New()); !errors.Is(err, ErrOutdated) {
+	if err := r.ConfirmUnchanged(t.Context(), auth.New()); !errors.Is(err, ErrOutdated) {
 		t.Errorf("auth still counts as disabled: %v", err)
 	}
 }

@@ -120,7 +120,7 @@ func (s *localShard) viewAt(ctx context.Context, spans []keys.Span, rev int64, n
 	v := s.View()
 	for ; v.HeldFrom(spans...) < rev; v = s.View() {
 		v.Close()
-		if err := s.Data.AwaitSettled(ctx, func() bool { return s.HeldFrom(spans...) >= rev }); err != nil {
+		if err := s.Data.AwaitKeyLocks(ctx, func() bool { return s.HeldFrom(spans...) >= rev }); err != nil {
 			return nil, err
 		}
 	}
@@ -175,10 +175,10 @@ func (s *localShard) ownedLease(ctx context.Context, id int64, scope *shard.Scop
 	}
 	var pending []uint64
 	if scope != nil {
-		pending = s.PendingHolders(id)
+		pending = s.PendingRegistrations(id)
 	}
 	ref, exists := s.LeaseRef(id)
-	return ownedLease{ref, exists, append(pending, s.Holders(id)...)}, nil
+	return ownedLease{ref, exists, append(pending, s.RegisteredShards(id)...)}, nil
 }
 
 func (s *localShard) everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) (err error) {

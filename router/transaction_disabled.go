@@ -8,8 +8,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
-// WideError is ErrSeveralShards with the keys involved. A write returns it if cross-shard transactions are disabled.
-type WideError struct {
+// CrossShardError is ErrSeveralShards with the keys involved. A write returns it if cross-shard transactions are disabled.
+type CrossShardError struct {
 	// from and to are spans of the write on different shards. They are equal if one span crosses shards.
 	from, to keys.Span
 	// split is a split key between them.
@@ -17,13 +17,13 @@ type WideError struct {
 }
 
 // Error names the keys and the split key.
-func (e *WideError) Error() string { return ErrSeveralShards.Error() + ": " + e.Where() }
+func (e *CrossShardError) Error() string { return ErrSeveralShards.Error() + ": " + e.Where() }
 
 // Unwrap returns ErrSeveralShards.
-func (*WideError) Unwrap() error { return ErrSeveralShards }
+func (*CrossShardError) Unwrap() error { return ErrSeveralShards }
 
 // Where names two keys of the write and the split between them.
-func (e *WideError) Where() string {
+func (e *CrossShardError) Where() string {
 	switch {
 	case !bytes.Equal(e.from.Start, e.to.Start):
 		return fmt.Sprintf("%s and %s are split at %s", quoted(e.from.Start), quoted(e.to.Start), quoted(e.split))
@@ -54,15 +54,15 @@ func (r *routing) crossShardError(a, b keys.Span) error {
 	if !bytes.Equal(a.Start, b.Start) {
 		at.End = keys.Positions(keys.Point(b.Start)).End
 	}
-	pieces := r.pieces.Locate(at.Start, at.End)
+	pieces := r.shardMap.Locate(at.Start, at.End)
 	if split := firstSplit(pieces); split != nil {
-		return &WideError{from: a, to: b, split: split}
+		return &CrossShardError{from: a, to: b, split: split}
 	}
 	return ErrSeveralShards // no split key lies between the spans
 }
 
 // firstSplit returns the first key that belongs to a different shard than pieces[0], or nil.
-func firstSplit(pieces []shardmap.Piece) []byte {
+func firstSplit(pieces []shardmap.Span) []byte {
 	for i, p := range pieces {
 		if p.Shard != pieces[0].Shard {
 			return keys.AtPosition(pieces[i].Start)

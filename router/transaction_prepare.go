@@ -111,7 +111,7 @@ func (e prepareError) Error() string { return e.err.Error() }
 // deadlock if the attempt holds no other key locks.
 func (p *preparation) prepareOne(ctx context.Context, at *participant, alwaysWait bool) error {
 	step := &shard.Step{Patient: alwaysWait, Prepare: &commit.Prepare{
-		ID: p.id, Age: p.age, Open: p.lowWater, Home: p.primary.ShardID(),
+		ID: p.id, Age: p.age, Open: p.lowWater, Primary: p.primary.ShardID(),
 		Reads: keys.NewSet(at.reads...), Writes: keys.NewSet(at.writes...), Leases: at.leases, End: p.end,
 	}}
 	result, err := p.sendStep(ctx, at.d, step, p.guard(at.leases...))

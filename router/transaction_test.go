@@ -71,7 +71,7 @@ func (w *twin) write() {
 		return // only read
 	}
 	w.apply(func(m *mvcc.Writer) error {
-		want, wantErr := m.Txn(req, mvcc.Opts{Number: number, Want: true})
+		want, wantErr := m.Txn(req, mvcc.Opts{Revision: number, Want: true})
 		w.same(req, headed(got), gotErr, headed(want), wantErr)
 		return nil
 	})
@@ -142,7 +142,7 @@ func (w *twin) revoke(id int64) {
 		w.Fatal(err)
 	}
 	w.apply(func(m *mvcc.Writer) error {
-		_, n, err := m.DeleteKeys(attached, mvcc.Opts{Number: resp.Header.Revision})
+		_, n, err := m.DeleteKeys(attached, mvcc.Opts{Revision: resp.Header.Revision})
 		if n != len(attached) {
 			w.Errorf("%d of %d keys of lease %d were there", n, len(attached), id)
 		}

@@ -108,7 +108,7 @@ func (w *twin) change() {
 			return // it consumed no revision
 		}
 		w.apply(func(m *mvcc.Writer) error {
-			_, err := m.DeleteRange(req, mvcc.Opts{Number: resp.Header.Revision})
+			_, err := m.DeleteRange(req, mvcc.Opts{Revision: resp.Header.Revision})
 			return err
 		})
 		return
@@ -119,7 +119,7 @@ func (w *twin) change() {
 		w.Fatal(err)
 	}
 	w.apply(func(m *mvcc.Writer) error {
-		_, err := m.Put(req, mvcc.Opts{Number: resp.Header.Revision})
+		_, err := m.Put(req, mvcc.Opts{Revision: resp.Header.Revision})
 		return err
 	})
 }
@@ -222,7 +222,7 @@ func (w *twin) compareUnchanged() {
 	if err != nil {
 		w.Fatal(err)
 	}
-	number := mvcc.Opts{Number: b.First, Want: true}
+	number := mvcc.Opts{Revision: b.First, Want: true}
 	done := false
 	defer func() {
 		if !done {
@@ -240,7 +240,7 @@ func (w *twin) compareUnchanged() {
 			return
 		}
 		got, gotErr := w.s.DeleteRange(w.Context(), req)
-		number.Number = max(number.Number, got.GetHeader().GetRevision())
+		number.Revision = max(number.Revision, got.GetHeader().GetRevision())
 		w.apply(func(m *mvcc.Writer) error {
 			done = true
 			want, wantErr := m.DeleteRange(req, number)
@@ -260,7 +260,7 @@ func (w *twin) compareUnchanged() {
 	}
 	*other = append(*other, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: w.key()}}})
 	got, gotErr := w.s.Txn(w.Context(), req)
-	number.Number = max(number.Number, got.GetHeader().GetRevision())
+	number.Revision = max(number.Revision, got.GetHeader().GetRevision())
 	w.apply(func(m *mvcc.Writer) error {
 		done = true
 		want, wantErr := m.Txn(req, number)
@@ -273,7 +273,7 @@ func (w *twin) compareUnchanged() {
 			if err != nil {
 				return err
 			}
-			number.Number = b.First
+			number.Revision = b.First
 			want, wantErr = m.Txn(req, number)
 		}
 		w.same(req, headed(got), gotErr, headed(want), wantErr)

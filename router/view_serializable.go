@@ -98,7 +98,7 @@ func (s *localShard) resolveFor(ctx context.Context, spans []keys.Span, rev int6
 				return err
 			}
 		}
-		return s.Data.AwaitSettled(ctx, func() bool { return s.HeldFrom(spans...) >= rev })
+		return s.Data.AwaitKeyLocks(ctx, func() bool { return s.HeldFrom(spans...) >= rev })
 	})
 	if !down {
 		return rev, err

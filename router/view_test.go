@@ -40,7 +40,7 @@ func TestSerializableReadBelowTheCompaction(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.shards[2].SweepTo(t.Context(), s.Revision()); err != nil {
+		if err := s.shards[2].CompactTo(t.Context(), s.Revision()); err != nil {
 			t.Fatal(err)
 		}
 		if r, err := other.Range(t.Context(), everywhere); err != nil || r.Count != 1 || r.Kvs[0].Version != 5 {

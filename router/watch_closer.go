@@ -70,10 +70,10 @@ func (c *revisionCloser) watch(s dataShard, delta int) {
 	}
 }
 
-// Numbered reports that a shard was allocated rev for a write. If the shard has merged watchers, the other shards with
+// RevisionsAssigned reports that a shard was allocated rev for a write. If the shard has merged watchers, the other shards with
 // merged watchers close rev while the write replicates, which lowers the event's latency. They need not if the node
 // expects to close rev locally.
-func (r *Router) Numbered(shardID uint64, rev int64) {
+func (r *Router) RevisionsAssigned(shardID uint64, rev int64) {
 	if d := r.routes().replicaOf(shardID); d != nil && !r.revisionCloser.expectsNoGap() {
 		r.revisionCloser.closeAhead(d, rev)
 	}
@@ -237,10 +237,10 @@ func (c *revisionCloser) closeLocal(ctx context.Context, a *closeBatch) {
 	for i, d := range a.shards {
 		of[d.Data], replicas[i] = d, d.Data
 	}
-	shard.PromiseEach(ctx, a.rev, replicas, func(replica *shard.Data, _ uint64, err error) {
+	shard.CloseRevisionOnEach(ctx, a.rev, replicas, func(replica *shard.Data, _ uint64, err error) {
 		d := of[replica]
 		if err == nil {
-			// Raise the resolved revision explicitly, because PromiseEach does not do so for a frozen shard.
+			// Raise the resolved revision explicitly, because CloseRevisionOnEach does not do so for a frozen shard.
 			d.Resolve(a.rev)
 			a.finish(d, nil)
 			return
@@ -269,7 +269,7 @@ func (c *revisionCloser) closeRemote(ctx context.Context, node uint64, a *closeB
 		_, over := d.LeaderOfTerm()
 		unhook = append(unhook, context.AfterFunc(over, cancel))
 	}
-	indexes, err := c.r.leaders.Promise(ctx, node, a.rev, ids)
+	indexes, err := c.r.leaders.CloseRevision(ctx, node, a.rev, ids)
 	if err != nil {
 		return nil // the caller then retries each shard individually
 	}

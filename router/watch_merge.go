@@ -71,7 +71,7 @@ func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from
 // open registers the sub-watcher in an empty feed, and returns the revision of the registration.
 func (p *subWatcher) open(f *feed, o mvcc.WatchOptions, resume int64) int64 {
 	p.feed = f
-	o.Key, o.End, o.Resume, o.Places = p.span.Start, p.span.RangeEnd(), resume, true
+	o.Key, o.End, o.Resume, o.SubRevisions = p.span.Start, p.span.RangeEnd(), resume, true
 	return f.group.Add(subWatcherID, o)
 }
 
@@ -130,7 +130,7 @@ func (m *mergedWatcher) fill() (compacted int64, err error) {
 				break
 			}
 			p.buffer(eventsAfter(b.Events, m.after))
-			p.positions = b.Places[len(b.Events)-len(p.buffered):]
+			p.positions = b.SubRevisions[len(b.Events)-len(p.buffered):]
 		}
 	}
 	return 0, nil

@@ -209,7 +209,7 @@ func TestWatchFromNowIsNotCompactedAtBirth(t *testing.T) {
 				}
 			}
 			for _, d := range s.shards {
-				if err := d.SweepTo(t.Context(), s.Revision()); err != nil {
+				if err := d.CompactTo(t.Context(), s.Revision()); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -33,7 +33,7 @@ func (r *dataRun) prepareEnd(p *commit.Prepare) error {
 			return ErrAborted
 		}
 	}
-	if r.d.transactions.HoldsLease(ref.ID) {
+	if r.d.transactions.LocksLease(ref.ID) {
 		return errLocked
 	}
 	p.Writes = keys.NewSet(points(r.d.leases.KeysOf(ref))...)
@@ -87,10 +87,10 @@ func (r *dataRun) forgetLease(ref lease.Ref) error {
 
 // leaseLocked reports whether a transaction has locked a lease or one of its keys, which keeps the lease from ending.
 func (r *dataRun) leaseLocked(id int64) bool {
-	if r.d.transactions.HoldsLease(id) {
+	if r.d.transactions.LocksLease(id) {
 		return true
 	}
-	if !r.w.HoldsAny() {
+	if !r.w.HasAnyKeyLock() {
 		return false
 	}
 	return !r.d.leases.Every(id, func(key []byte) bool { return !r.w.Meets(nil, []keys.Span{keys.Point(key)}) })

@@ -10,7 +10,7 @@ import (
 // release deletes unused shadows, and returns the leases that now have neither keys nor a shadow on this shard.
 func (r *dataRun) release(payload []byte) (released []lease.Ref, err error) {
 	err = eachLeaseRef(payload, func(l leaseRef) error {
-		if r.d.transactions.HoldsLease(l.id) {
+		if r.d.transactions.LocksLease(l.id) {
 			return nil
 		}
 		ref := lease.Ref{ID: l.id, Incarnation: l.incarnation}

@@ -44,7 +44,7 @@ func runApplier(t *testing.T, test func(applier)) {
 // at applies a command at a revision, and returns its rejection.
 func (a applier) at(rev int64, kind Kind, payload []byte) error {
 	a.t.Helper()
-	_, rejected, failed := a.Command(raft.Command{Kind: raft.Kind(kind), Number: rev, Compacted: -1, Payload: payload}, true)
+	_, rejected, failed := a.Command(raft.Command{Kind: raft.Kind(kind), Revision: rev, Compacted: -1, Payload: payload}, true)
 	if failed != nil {
 		a.t.Fatal(failed)
 	}
@@ -78,7 +78,7 @@ func (a applier) encode(request proto.Message) []byte {
 func preparePut(id commit.ID) (prepare, decide []byte) {
 	key := []byte("k")
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}
-	p := commit.Prepare{ID: id, Open: id.Counter, Home: testShard, Writes: keys.NewSet(keys.Point(key))}
+	p := commit.Prepare{ID: id, Open: id.Counter, Primary: testShard, Writes: keys.NewSet(keys.Point(key))}
 	d := commit.Decision{ID: id, Shares: []commit.Share{
 		{ShardID: testShard, Ops: commit.EncodeOps([]mvcc.Placed{{Op: put}})}, {ShardID: testShard + 1},
 	}}
@@ -143,8 +143,8 @@ func TestAbortedTransactionCannotCommit(t *testing.T) {
 		runApplier(t, func(a applier) {
 			t := a.t
 			a.must(kindAbort, abort)
-			if err := a.next(kindPrepare, prepare); !errors.Is(err, ErrAborted) || a.w.HoldsAny() {
-				t.Errorf("got %v, want ErrAborted; keys locked: %t", err, a.w.HoldsAny())
+			if err := a.next(kindPrepare, prepare); !errors.Is(err, ErrAborted) || a.w.HasAnyKeyLock() {
+				t.Errorf("got %v, want ErrAborted; keys locked: %t", err, a.w.HasAnyKeyLock())
 			}
 		})
 	})

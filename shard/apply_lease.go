@@ -139,12 +139,12 @@ func (r *dataRun) revoke(req *pb.LeaseRevokeRequest, o mvcc.Opts) (resp Revoked,
 		return resp, errLocked
 	}
 	resp.Ending = len(r.d.leases.Registered(req.ID)) > 0
-	if err := r.end(req.ID, o.Number); err != nil {
+	if err := r.end(req.ID, o.Revision); err != nil {
 		return resp, err
 	}
 	resp.LeaseRevokeResponse = &pb.LeaseRevokeResponse{Header: r.header()}
 	// Report the command's revision even if it deleted no key.
-	resp.Header.Revision = max(resp.Header.Revision, o.Number)
+	resp.Header.Revision = max(resp.Header.Revision, o.Revision)
 	return resp, nil
 }
 
@@ -175,7 +175,7 @@ func (r *dataRun) deleteKeys(id, rev int64, keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	if _, _, err := r.w.DeleteKeys(keys, mvcc.Opts{Number: rev}); err != nil {
+	if _, _, err := r.w.DeleteKeys(keys, mvcc.Opts{Revision: rev}); err != nil {
 		return fmt.Errorf("delete keys of lease %d: %w", id, err)
 	}
 	return nil
@@ -210,7 +210,7 @@ func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 // eachRefWithRevision calls fn for each lease of a command, with consecutive revisions starting at the command's. All
 // revisions are 0 if the shard is not ordered.
 func eachRefWithRevision(c raft.Command, fn func(ref leaseRef, rev int64) error) error {
-	next := c.Number
+	next := c.Revision
 	return eachLeaseRef(c.Payload, func(ref leaseRef) error {
 		rev := next
 		if rev != 0 {
@@ -225,7 +225,7 @@ func (r *dataRun) checkpoint(payload []byte) error {
 		if !r.current(ref) {
 			return nil
 		}
-		return r.d.leases.SetAging(r.batch, ref.id, ref.remaining)
+		return r.d.leases.SetCheckpoint(r.batch, ref.id, ref.remaining)
 	})
 }
 
@@ -234,6 +234,6 @@ func (r *dataRun) clearCheckpoint(payload []byte) error {
 		if !r.current(ref) {
 			return lease.ErrNotFound
 		}
-		return r.d.leases.SetFresh(r.batch, ref.id)
+		return r.d.leases.ClearCheckpoint(r.batch, ref.id)
 	})
 }

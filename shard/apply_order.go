@@ -55,12 +55,12 @@ func (r *dataRun) checkRevision(c raft.Command) (reached int64, rejected, failed
 		return 0, errNoRevision, nil
 	case n == 0:
 		return 0, nil, nil
-	case c.Number == 0:
+	case c.Revision == 0:
 		return 0, errNoRevision, nil
-	case c.Number <= r.w.Rev():
+	case c.Revision <= r.w.Rev():
 		return 0, errStaleRevision, nil
 	}
-	return c.Number + int64(n) - 1, nil, nil
+	return c.Revision + int64(n) - 1, nil, nil
 }
 
 // owns reports whether the shard owns all keys of the spans.

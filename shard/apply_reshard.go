@@ -48,7 +48,7 @@ func (r *dataRun) runReshard(c raft.Command) error {
 	id, now := step.GetReshard(), r.stage
 	switch k := Kind(c.Kind); {
 	case k == KindFreeze && id > now.GetReshard() && r.shape.HasShape():
-		if r.w.HoldsAny() || !r.d.drained() {
+		if r.w.HasAnyKeyLock() || !r.d.drained() {
 			return errUnresolved
 		}
 		return r.setStage(&reshardcmd.Stage{Phase: reshardcmd.Stage_PHASE_FROZEN, Reshard: id})

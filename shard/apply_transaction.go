@@ -15,7 +15,7 @@ var ErrAborted = errors.New("shard: the transaction is aborted")
 // A cross-shard transaction (shard/commit) takes the revision of the command that commits it on its primary
 // shard. Each shard's log has these invariants:
 //
-//   - A Prepare applies before the transaction's revision is requested, and Promise treats it as a write of its keys.
+//   - A Prepare applies before the transaction's revision is requested, and CloseRevision treats it as a write of its keys.
 //     So a state that has reached or resolved that revision has either the key locks or the changes. A Prepare carries
 //     only a lower bound for the revision (raft.Proposal.Announces). In old logs, kindPrepare has a revision like a write.
 //   - Apply enforces key locks. It rejects a conflicting command, even one that got its revision before the Prepare.
@@ -118,8 +118,8 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 			return nil, err
 		}
 	}
-	r.w.Hold(p.ID.Key(), c.Number, p.Reads, p.Writes)
-	r.d.transactions.Hold(&p)
+	r.w.LockKeys(p.ID.Key(), c.Revision, p.Reads, p.Writes)
+	r.d.transactions.RecordPrepared(&p)
 	r.prepared = append(r.prepared, p.ID)
 	return out, nil
 }
@@ -150,22 +150,22 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 		return nil, ErrAborted
 	case d.Lowest != 0 && d.Lowest < floor:
 		return nil, mvcc.ErrCompacted
-	case d.Highest >= c.Number:
+	case d.Highest >= c.Revision:
 		return nil, mvcc.ErrFutureRev
 	}
 	if unprepared {
 		if err := r.mayPut(d.ID, mine); err != nil {
 			return nil, err
 		}
-		r.d.transactions.Mark(d.ID, d.Open)
+		r.d.transactions.RaiseLowWaterMark(d.ID, d.Open)
 	}
-	committed := commit.Committed{Rev: c.Number, Shares: others, Ended: h.End.Lease}
+	committed := commit.Committed{Rev: c.Revision, Shares: others, Ended: h.End.Lease}
 	r.d.transactions.Commit(d.ID, committed)
-	if err := r.resolve(d.ID, c.Number, mine); err != nil {
+	if err := r.resolve(d.ID, c.Revision, mine); err != nil {
 		return nil, err
 	}
 	r.decided = append(r.decided, d.ID)
-	return commit.Outcome{Rev: c.Number}, nil
+	return commit.Outcome{Rev: c.Revision}, nil
 }
 
 // mayPut checks whether this shard, as the primary, may commit a transaction's puts without having prepared them.

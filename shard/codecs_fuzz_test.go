@@ -31,7 +31,7 @@ func FuzzCommandCodecs(f *testing.F) {
 	ops := commit.EncodeOps([]mvcc.Placed{{Op: &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 		RequestPut: &pb.PutRequest{Key: []byte("key"), Value: []byte("value")},
 	}}}})
-	f.Add((&commit.Prepare{Home: 2}).Append(nil))
+	f.Add((&commit.Prepare{Primary: 2}).Append(nil))
 	f.Add((&commit.Decision{Shares: []commit.Share{{ShardID: 2, Ops: ops}}}).Append(nil))
 	f.Add(commit.AppendFinishes(nil, []commit.Finish{{Rev: 5, Ops: ops}}))
 	f.Add(commit.AppendIDs(nil, commit.ID{}))

@@ -45,7 +45,7 @@ func TestLocalClosingStopsAtAFreeze(t *testing.T) {
 			run := d.Apply(b)
 			apply := func(kind Kind, rev int64, request proto.Message) error {
 				payload, err := raft.EncodeRequest(request)
-				_, rejected, failed := run.Command(raft.Command{Kind: raft.Kind(kind), Number: rev, Payload: payload}, false)
+				_, rejected, failed := run.Command(raft.Command{Kind: raft.Kind(kind), Revision: rev, Payload: payload}, false)
 				return errors.Join(err, rejected, failed)
 			}
 			err := errors.Join(apply(KindPut, 5, &pb.PutRequest{Key: []byte("k")}), apply(KindFreeze, 6, &reshardcmd.Step{Reshard: 1}))

@@ -90,14 +90,14 @@ func TestRenewedLeaseLives(t *testing.T) {
 		nd.put(t, "k", 1)
 		for range 20 {
 			time.Sleep(4 * time.Second)
-			if ttl, err := nd.data.RenewAt(t.Context(), 0, 1); err != nil || ttl != 5 {
+			if ttl, err := nd.data.Renew(t.Context(), 0, 1); err != nil || ttl != 5 {
 				t.Fatalf("renew: %d, %v", ttl, err)
 			}
 		}
 		if took := nd.gone(t, "k"); took < 5*time.Second-time.Millisecond {
 			t.Errorf("gone %v after the last renewal", took)
 		}
-		if ttl, err := nd.data.RenewAt(t.Context(), 0, 1); err != nil || ttl != 0 {
+		if ttl, err := nd.data.Renew(t.Context(), 0, 1); err != nil || ttl != 0 {
 			t.Errorf("renew after the end: %d, %v", ttl, err)
 		}
 	})
@@ -114,7 +114,7 @@ func TestRenewalAgainstExpiry(t *testing.T) {
 			nd.put(t, "k", 100+round)
 			time.Sleep(2*time.Second - 5*time.Millisecond)
 			for range 200 {
-				ttl, err := nd.data.RenewAt(t.Context(), 0, 100+round)
+				ttl, err := nd.data.Renew(t.Context(), 0, 100+round)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -148,7 +148,7 @@ func TestLeasesOverFailover(t *testing.T) {
 		start := time.Now()
 		for range 4 {
 			time.Sleep(2 * time.Second)
-			if _, err := a.data.RenewAt(t.Context(), 0, 1); err != nil {
+			if _, err := a.data.Renew(t.Context(), 0, 1); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -21,8 +21,8 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 		nd, _ := c.leader(0)
 		d := nd.data
 		prepare := func(counter uint64) raft.Command {
-			p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: counter}, Open: 1, Home: 77, Reads: keys.NewSet(keys.Span{})}
-			return raft.Command{Kind: raft.Kind(kindPrepareAnnouncing), Number: 10, Payload: p.Append(appendChecks(nil, nil, nil))}
+			p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: counter}, Open: 1, Primary: 77, Reads: keys.NewSet(keys.Span{})}
+			return raft.Command{Kind: raft.Kind(kindPrepareAnnouncing), Revision: 10, Payload: p.Append(appendChecks(nil, nil, nil))}
 		}
 		for _, step := range []struct {
 			name          string
@@ -40,7 +40,7 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if holds, held := again.Unsettled().Holds, len(again.transactions.AllHeld()); holds != step.holds || held != step.holds {
+			if holds, held := again.Unresolved().KeyLocks, len(again.transactions.AllHeld()); holds != step.holds || held != step.holds {
 				t.Errorf("%s: %d holds of %d transactions, want %d", step.name, holds, held, step.holds)
 			}
 		}

@@ -34,17 +34,17 @@ func (r deadShards) Drop(ctx context.Context, shardID uint64, _ []lease.Ref) err
 	return context.Cause(ctx)
 }
 
-func (deadShards) Numbered(uint64, int64) {}
+func (deadShards) RevisionsAssigned(uint64, int64) {}
 
 func (deadShards) Finish(context.Context, uint64, []commit.Finish) error { return nil }
 
-func (deadShards) Settled(context.Context, uint64, commit.ID) (commit.Outcome, error) {
+func (deadShards) ResolveTransaction(context.Context, uint64, commit.ID) (commit.Outcome, error) {
 	return commit.Outcome{}, raft.ErrNotLeader
 }
 
 func (deadShards) Open(context.Context, commit.ID) bool { return false }
 
-func (deadShards) EndsTogether() bool { return false }
+func (deadShards) EndsAtomically() bool { return false }
 
 func (deadShards) End(context.Context, uint64, lease.Ref) error { return raft.ErrNotLeader }
 

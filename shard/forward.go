@@ -27,7 +27,7 @@ type Sent struct {
 
 // Append appends the command's encoding to dst.
 func (s *Sent) Append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(dst, s.ID.Origin)
+	dst = binary.BigEndian.AppendUint64(dst, s.ID.Gateway)
 	dst = binary.AppendUvarint(dst, s.ID.Sequence)
 	dst = binary.AppendUvarint(dst, s.Term)
 	if s.Guard != nil {
@@ -43,7 +43,7 @@ func CutSent(src []byte) (s Sent, err error) {
 	if len(src) < 8 {
 		return s, errBadSent
 	}
-	s.ID.Origin, src = binary.BigEndian.Uint64(src), src[8:]
+	s.ID.Gateway, src = binary.BigEndian.Uint64(src), src[8:]
 	for _, p := range []*uint64{&s.ID.Sequence, &s.Term} {
 		v, n := binary.Uvarint(src)
 		if n <= 0 {

@@ -113,7 +113,7 @@ func (k *keeper) Tick() {
 	c.Advance(k.now())
 	// A starting node may lead before Data.Connect. Expiry waits until then, because it may have to delete keys on other shards.
 	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
-	expire, checkpoint := connected && !k.expiring && c.MayBeDue(), prompt && !k.checkpointing && c.MayBeAging()
+	expire, checkpoint := connected && !k.expiring && c.MayBeDue(), prompt && !k.checkpointing && c.MayNeedCheckpoint()
 	k.expiring = k.expiring || expire
 	k.checkpointing = k.checkpointing || checkpoint
 	k.mu.Unlock()
@@ -131,13 +131,13 @@ func (k *keeper) expire(c *lease.Clock) {
 	p := raft.Proposal{Kind: raft.Kind(kindLeaseExpire)}
 	most := maxExpirePerCommand
 	if k.d.Shape().Ordered {
-		if others := k.d.others.Load(); others != nil && (*others).EndsTogether() {
+		if others := k.d.others.Load(); others != nil && (*others).EndsAtomically() {
 			p.Kind = raft.Kind(kindLeaseEnd)
 		}
 		k.mu.Lock()
 		most = c.CountDue(maxExpirePerCommand)
 		k.mu.Unlock()
-		p.Numbers, p.Writes = max(most, 1), raft.Writes{Unknown: true}
+		p.Revisions, p.Writes = max(most, 1), raft.Writes{Unknown: true}
 	}
 	var ids []int64
 	fill := func() ([]byte, bool) {
@@ -197,7 +197,7 @@ func (k *keeper) checkpoint(c *lease.Clock) {
 			return nil, false
 		}
 		var payload []byte
-		for _, a := range c.AgingDue(maxCheckpointsPerCommand) {
+		for _, a := range c.CheckpointsDue(maxCheckpointsPerCommand) {
 			if rec, ok := k.recordLocked(a.ID); ok {
 				payload = appendLeaseRef(payload, leaseRef{a.ID, rec.Incarnation, a.Remaining})
 			}
@@ -282,13 +282,13 @@ func (k *keeper) isCurrent(c *lease.Clock) bool {
 	return k.clock == c
 }
 
-// RenewAt restarts a lease's TTL, and then confirms that this node still leads in the same term. It returns the TTL in
+// Renew restarts a lease's TTL, and then confirms that this node still leads in the same term. It returns the TTL in
 // seconds, or 0 if the lease does not exist. If the lease is ending, it waits for the outcome. It returns ErrOutdated
 // if epoch is below the shard's auth epoch barrier.
 //
 // If the lease has a lock-delay lease (keys.DelayLease), that is renewed afterwards. So the delay holds whichever API
 // renews the lock.
-func (d *Data) RenewAt(ctx context.Context, epoch AuthEpoch, id int64) (int64, error) {
+func (d *Data) Renew(ctx context.Context, epoch AuthEpoch, id int64) (int64, error) {
 	ttl, err := d.renew(ctx, epoch, id)
 	if err != nil || ttl == 0 {
 		return 0, err
@@ -308,7 +308,7 @@ func (d *Data) delayLease(id int64) (int64, bool) {
 	return delay, ok && d.leases.Consecutive(id, delay)
 }
 
-// renew renews one lease, without its lock-delay lease. See RenewAt.
+// renew renews one lease, without its lock-delay lease. See Renew.
 func (d *Data) renew(ctx context.Context, epoch AuthEpoch, id int64) (int64, error) {
 	for {
 		n, err := d.renewClock(epoch, id)
@@ -327,7 +327,7 @@ func (d *Data) renew(ctx context.Context, epoch AuthEpoch, id int64) (int64, err
 			case <-ctx.Done():
 				return 0, context.Cause(ctx)
 			}
-		case lease.Aged:
+		case lease.Checkpointed:
 			if err := d.clearCheckpoint(ctx, id, n); err != nil {
 				return 0, err
 			}
@@ -375,7 +375,7 @@ func (d *Data) clearCheckpoint(ctx context.Context, id int64, n renewal) error {
 		k := d.keeper
 		k.mu.Lock()
 		if k.clock == n.clock {
-			k.clock.Fresh(id, n.Mark)
+			k.clock.CheckpointCleared(id, n.CheckpointSeq)
 		}
 		k.mu.Unlock()
 		return nil
@@ -427,22 +427,22 @@ func (d *Data) Leases() []lease.Record { return d.leases.All() }
 // LeaseSize returns the accounted size of the leases in bytes, without their keys.
 func (d *Data) LeaseSize() int64 { return d.leases.Size() }
 
-// LeaseLife is the result of TimeToLiveAt.
+// LeaseLife is the result of TimeToLive.
 type LeaseLife struct {
 	lease.Record
 	// Remaining is the time until the lease expires.
 	Remaining time.Duration
 	// Keys are the keys attached, in order; nil unless asked for.
 	Keys [][]byte
-	// Holders are the registered shards: those other than the owner that may have keys of the lease.
-	Holders []uint64
+	// RegisteredShards are the registered shards: those other than the owner that may have keys of the lease.
+	RegisteredShards []uint64
 	// Term is the leader's term, and Unregistered counts the lease's dropped registrations. If both are the same in two
 	// responses, no shard has left Holders between them.
 	Term, Unregistered uint64
 }
 
-// TimeToLiveAt describes a lease, or returns false if it does not exist. A follower returns ErrNotLeader.
-func (d *Data) TimeToLiveAt(ctx context.Context, epoch AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
+// TimeToLive describes a lease, or returns false if it does not exist. A follower returns ErrNotLeader.
+func (d *Data) TimeToLive(ctx context.Context, epoch AuthEpoch, id int64, keys bool) (LeaseLife, bool, error) {
 	if err := d.confirmServing(ctx); err != nil {
 		return LeaseLife{}, false, err
 	}
@@ -465,7 +465,7 @@ func (d *Data) TimeToLiveAt(ctx context.Context, epoch AuthEpoch, id int64, keys
 	if !ok || !ticking {
 		return LeaseLife{}, false, nil
 	}
-	life := LeaseLife{Record: rec, Remaining: remaining, Holders: d.leases.Registered(id)}
+	life := LeaseLife{Record: rec, Remaining: remaining, RegisteredShards: d.leases.Registered(id)}
 	// Read Unregistered after Holders, so that it counts every removal that Holders reflects. It is comparable only within a term.
 	life.Term, life.Unregistered = term, d.leases.Unregistered(id)
 	if !k.isCurrent(clock) {

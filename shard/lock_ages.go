@@ -50,19 +50,19 @@ func (a *lockAges) oldest() (age time.Duration) {
 	return age
 }
 
-// Unsettled describes a replica's unresolved cross-shard transactions.
-type Unsettled struct {
-	// Holds counts the transactions with key locks. Oldest is how long this replica has known the oldest of them.
-	Holds  int
-	Oldest time.Duration
+// Unresolved describes a replica's unresolved cross-shard transactions.
+type Unresolved struct {
+	// KeyLocks counts the transactions with key locks. Oldest is how long this replica has known the oldest of them.
+	KeyLocks int
+	Oldest   time.Duration
 	// Unfinished counts the transactions that this shard has committed as their primary, and that another participant may
 	// have yet to apply.
 	Unfinished int
 }
 
-// Unsettled returns statistics on the unresolved cross-shard transactions.
-func (d *Data) Unsettled() Unsettled {
-	return Unsettled{
-		Holds: d.store.Stats().Holds, Oldest: d.lockAges.oldest(), Unfinished: len(d.transactions.AllCommitted()),
+// Unresolved returns statistics on the unresolved cross-shard transactions.
+func (d *Data) Unresolved() Unresolved {
+	return Unresolved{
+		KeyLocks: d.store.Stats().KeyLocks, Oldest: d.lockAges.oldest(), Unfinished: len(d.transactions.AllCommitted()),
 	}
 }

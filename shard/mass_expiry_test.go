@@ -42,14 +42,14 @@ func TestRenewalsSurviveMassExpiry(t *testing.T) {
 			wg.Go(func() {
 				for round := range int64(20) {
 					time.Sleep(shortTTL * time.Second / 4)
-					if got, err := nd.data.RenewAt(t.Context(), 0, n+1+i); err != nil || got != shortTTL {
+					if got, err := nd.data.Renew(t.Context(), 0, n+1+i); err != nil || got != shortTTL {
 						t.Errorf("renewal %d of a short lease: TTL %d, %v", round, got, err)
 					}
 				}
 			})
 			wg.Go(func() {
 				time.Sleep(expiry / 2)
-				switch got, err := nd.data.RenewAt(t.Context(), 0, n-i*n/renewers); {
+				switch got, err := nd.data.Renew(t.Context(), 0, n-i*n/renewers); {
 				case err != nil:
 					t.Error(err)
 				case got > 0:

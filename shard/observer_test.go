@@ -117,10 +117,10 @@ func TestObserverHearsOfEverything(t *testing.T) {
 			{"grant", func() error { return write(KindLeaseGrant, &pb.LeaseGrantRequest{ID: 1, TTL: 5}) }, map[string]int{
 				"granted for 5": 1, "LeaseGrant rejected=false": 1,
 			}},
-			{"renewal", func() error { _, err := nd.data.RenewAt(t.Context(), 0, 1); return err }, map[string]int{
+			{"renewal", func() error { _, err := nd.data.Renew(t.Context(), 0, 1); return err }, map[string]int{
 				"renewed": 1, "confirmed failed=false": 1,
 			}},
-			{"renewal of no lease", func() error { _, err := nd.data.RenewAt(t.Context(), 0, 2); return err }, map[string]int{
+			{"renewal of no lease", func() error { _, err := nd.data.Renew(t.Context(), 0, 2); return err }, map[string]int{
 				"renewed": 0, "confirmed failed=false": 1,
 			}},
 			{"revocation", func() error { return write(KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}) }, map[string]int{

@@ -69,17 +69,17 @@ type Torn struct {
 	ShardID uint64
 }
 
-// Settled is the result of Settle.
-type Settled struct {
+// Resolution is the result of Settle.
+type Resolution struct {
 	// Finished counts the committed transactions that Settle applied, once per participant. Dropped counts the transactions
 	// that Settle aborted because no shard had committed them.
 	Finished, Dropped int
 	Torn              []Torn
 }
 
-// Settle resolves all cross-shard transactions. If the primary shard has committed one, the prepared participants apply
+// ResolveTransactions resolves all cross-shard transactions. If the primary shard has committed one, the prepared participants apply
 // their changes. All others are aborted: no client saw them succeed, unless the commit record is lost.
-func (o *Offline) Settle() (s Settled, err error) {
+func (o *Offline) ResolveTransactions() (s Resolution, err error) {
 	// Record the revisions first, because finishing a transaction can raise them.
 	revs := make(map[uint64]int64)
 	for id, d := range o.shards {
@@ -111,7 +111,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 		if err := d.apply(kindAbort, held); err != nil {
 			return s, err
 		}
-		if left := d.Unsettled(); left.Holds > 0 || left.Unfinished > 0 {
+		if left := d.Unresolved(); left.KeyLocks > 0 || left.Unfinished > 0 {
 			invariant.Violated("shard %d has not settled %+v", d.replica.ShardID(), left)
 		}
 	}
@@ -126,7 +126,7 @@ func (o *Offline) Settle() (s Settled, err error) {
 }
 
 // finish applies a committed transaction on one participant. revs are the shards' revisions after log replay.
-func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Settled) error {
+func (o *Offline) finish(id commit.ID, c commit.Committed, share commit.Share, revs map[uint64]int64, s *Resolution) error {
 	d := o.shards[share.ShardID]
 	if d == nil {
 		return nil // nothing to apply: the shard is lost, or was retired and so had no prepared transactions

@@ -17,8 +17,8 @@ type OtherShards interface {
 	Transactions
 	// KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.
 	KeepalivePending(id int64) bool
-	// Numbered reports that a shard which this node leads has proposed revisions up to rev. It does not block.
-	Numbered(shardID uint64, rev int64)
+	// RevisionsAssigned reports that a shard which this node leads has proposed revisions up to rev. It does not block.
+	RevisionsAssigned(shardID uint64, rev int64)
 	// Published reports commands whose changes a local replica has made visible. It does not block.
 	Published(p Published)
 }
@@ -40,8 +40,8 @@ type SharedLeases interface {
 	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
 	// Drop deletes a shard's keys of leases that have expired or were revoked.
 	Drop(ctx context.Context, shardID uint64, ended []lease.Ref) error
-	// EndsTogether reports whether End replaces Drop.
-	EndsTogether() bool
+	// EndsAtomically reports whether End replaces Drop.
+	EndsAtomically() bool
 	// End deletes such a lease and all its keys in one transaction. It is idempotent.
 	End(ctx context.Context, home uint64, ref lease.Ref) error
 }
@@ -58,8 +58,8 @@ type IdleLeases interface {
 type Transactions interface {
 	// Finish applies committed transactions on a shard.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
-	// Settled asks a transaction's primary shard for its outcome.
-	Settled(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
+	// ResolveTransaction asks a transaction's primary shard for its outcome.
+	ResolveTransaction(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
 	// Open reports whether a transaction's coordinator is still running it.
 	Open(ctx context.Context, id commit.ID) bool
 }

@@ -25,7 +25,7 @@ func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Guard) {
 }
 
 // renewLive restarts a lease's timer for a command that is restricted to onlyTerm, unless that is 0. It returns the
-// lease's incarnation and the clock's term, or zeros if the caller needs RenewAt.
+// lease's incarnation and the clock's term, or zeros if the caller needs Renew.
 func (k *keeper) renewLive(id int64, onlyTerm uint64, g *Guard) (incarnation, term uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

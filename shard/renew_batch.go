@@ -6,8 +6,8 @@ import (
 	"github.com/latchkey-db/latchkey/lease"
 )
 
-// RenewBatch is RenewAt for several leases, with one read barrier. It declines, with a TTL of 0, each lease that is
-// missing, is ending, needs a log entry or has a lock delay. The caller passes those to RenewAt.
+// RenewBatch is Renew for several leases, with one read barrier. It declines, with a TTL of 0, each lease that is
+// missing, is ending, needs a log entry or has a lock delay. The caller passes those to Renew.
 func (d *Data) RenewBatch(ctx context.Context, epoch AuthEpoch, ids []int64) (ttls []int64, err error) {
 	renewals := make([]renewal, len(ids))
 	for i, id := range ids {

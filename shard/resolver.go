@@ -168,7 +168,7 @@ func (r *resolver) checkInDoubtLocked() {
 		t.lockedTicks[id] = 0
 		t.querying[id] = struct{}{}
 		r.life.Go(func(context.Context) {
-			r.queryPrimary(t, id, h.Home)
+			r.queryPrimary(t, id, h.Primary)
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			delete(t.querying, id)
@@ -179,7 +179,7 @@ func (r *resolver) checkInDoubtLocked() {
 // queryPrimary asks a transaction's primary shard for the outcome, and releases the local key locks after an abort.
 // After a commit, the primary sends Finish itself.
 func (r *resolver) queryPrimary(t *resolverTerm, id commit.ID, primary uint64) {
-	out, err := (*r.d.others.Load()).Settled(t.ctx, primary, id)
+	out, err := (*r.d.others.Load()).ResolveTransaction(t.ctx, primary, id)
 	if err != nil || out.Rev != 0 || primary == r.d.replica.ShardID() {
 		return
 	}

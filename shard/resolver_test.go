@@ -22,7 +22,7 @@ func (silentShards) Open(ctx context.Context, _ commit.ID) bool {
 	return false
 }
 
-func (s silentShards) Settled(ctx context.Context, _ uint64, _ commit.ID) (commit.Outcome, error) {
+func (s silentShards) ResolveTransaction(ctx context.Context, _ uint64, _ commit.ID) (commit.Outcome, error) {
 	s.asked <- time.Now()
 	<-ctx.Done()
 	return commit.Outcome{}, context.Cause(ctx)
@@ -40,7 +40,7 @@ func TestStalledCoordinator(t *testing.T) {
 		nd.data.Connect(silentShards{})
 		ctx, cancel := context.WithTimeout(t.Context(), resolveWithin-inDoubtTicks*raft.LeadershipTick)
 		defer cancel()
-		if out, err := nd.data.Settled(ctx, commit.ID{Node: 7, Boot: 1, Counter: 1}); err != nil || out.Rev != 0 {
+		if out, err := nd.data.ResolveTransaction(ctx, commit.ID{Node: 7, Boot: 1, Counter: 1}); err != nil || out.Rev != 0 {
 			t.Errorf("a home that asks a silent coordinator says %+v, %v", out, err)
 		}
 	})
@@ -55,7 +55,7 @@ func TestNewLeaderAsksAtOnce(t *testing.T) {
 		asked := make(chan time.Time, 1)
 		nd.data.Connect(silentShards{asked: asked})
 		nd.data.replica.Between(func() {
-			nd.data.transactions.Hold(&commit.Prepare{ID: commit.ID{Node: 7, Boot: 1, Counter: 1}, Home: testShard + 1})
+			nd.data.transactions.RecordPrepared(&commit.Prepare{ID: commit.ID{Node: 7, Boot: 1, Counter: 1}, Primary: testShard + 1})
 		})
 		began := time.Now()
 		nd.data.resolver.began()

@@ -96,9 +96,9 @@ func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *Scope) error {
 	return nil
 }
 
-// PendingHolders returns the shards whose registration for a lease is committed but not yet applied, as far as
+// PendingRegistrations returns the shards whose registration for a lease is committed but not yet applied, as far as
 // AwaitScope has scanned the log. Call Holders afterwards for the applied registrations.
-func (d *Data) PendingHolders(id int64) (shards []uint64) {
+func (d *Data) PendingRegistrations(id int64) (shards []uint64) {
 	d.backlog.mu.Lock()
 	defer d.backlog.mu.Unlock()
 	d.backlog.trimLocked(d.replica.Applied())

@@ -142,7 +142,7 @@ func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error
 	if d.Shape().Ordered {
 		// Propose the Freeze as a write to all keys, so that later read barriers wait for it. Requesting its revision also
 		// makes the oracle record this leader's term.
-		p.Numbers, p.Writes = 1, raft.Writes{Unknown: true}
+		p.Revisions, p.Writes = 1, raft.Writes{Unknown: true}
 	}
 	return d.replica.Decide(ctx, p)
 }

@@ -34,7 +34,7 @@ func TestDecisionWithoutAPrepare(t *testing.T) {
 		step := func(kind Kind, payload []byte) (any, error) {
 			t.Helper()
 			number++
-			result, rejected, failed := run.Command(raft.Command{Kind: raft.Kind(kind), Number: number, Compacted: -1, Payload: payload}, true)
+			result, rejected, failed := run.Command(raft.Command{Kind: raft.Kind(kind), Revision: number, Compacted: -1, Payload: payload}, true)
 			if failed != nil {
 				t.Fatal(failed)
 			}
@@ -66,7 +66,7 @@ func TestDecisionWithoutAPrepare(t *testing.T) {
 		if err := decide(2, 1, "b"); !errors.Is(err, ErrAborted) {
 			t.Errorf("decided after the abort: %v", err)
 		}
-		p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: 1}, Open: 1, Home: 77, Reads: keys.NewSet(keys.Point([]byte("c")))}
+		p := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: 1}, Open: 1, Primary: 77, Reads: keys.NewSet(keys.Point([]byte("c")))}
 		if _, err := step(kindPrepareAnnouncing, slices.Concat(checks, p.Append(nil))); err != nil {
 			t.Fatal(err)
 		}

@@ -13,15 +13,15 @@ type authBarrierRecord struct {
 	Epoch uint64 `json:"epoch"`
 }
 
-// RecordFenced records that every data shard has an auth epoch barrier of at least epoch.
-func (c *Cluster) RecordFenced(ctx context.Context, epoch uint64) error {
+// RecordAuthBarrier records that every data shard has an auth epoch barrier of at least epoch.
+func (c *Cluster) RecordAuthBarrier(ctx context.Context, epoch uint64) error {
 	_, err := c.propose(ctx, kindAuthBarrier, authBarrierRecord{epoch})
 	return err
 }
 
 func (r *run) authBarrier(p authBarrierRecord) {
-	if p.Epoch > r.current().Fenced {
-		r.change().Fenced = p.Epoch
+	if p.Epoch > r.current().AuthBarrier {
+		r.change().AuthBarrier = p.Epoch
 		r.out.set([]byte{stateTag, authBarrierTag}, p)
 	}
 }
@@ -29,6 +29,6 @@ func (r *run) authBarrier(p authBarrierRecord) {
 func (s *State) takeAuthBarrier(value []byte) error {
 	var p authBarrierRecord
 	err := decode(value, &p)
-	s.Fenced = p.Epoch
+	s.AuthBarrier = p.Epoch
 	return err
 }

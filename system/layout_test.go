@@ -20,7 +20,7 @@ func TestLayoutSurvivesARestore(t *testing.T) {
 		}
 		capped := want.Placement
 		capped.SystemVoters = 3 // dropped without a factor
-		b.follow(backup.Plan{Placement: capped, AutoSplits: want.AutoSplits, Holders: holders}, members)
+		b.follow(backup.Plan{Placement: capped, AutoSplits: want.AutoSplits, StoringNodes: holders}, members)
 		s := newSystem(t)
 		s.apply(kindBootstrap, b)
 		s.reloaded()
@@ -29,7 +29,7 @@ func TestLayoutSurvivesARestore(t *testing.T) {
 			t.Errorf("partial %v: %s", state.Partial(), diff)
 		}
 		for i, nodes := range holders {
-			if got := state.Holders(b.Shards[i].ID); !cmp.Equal(got, nodes) {
+			if got := state.StoringNodes(b.Shards[i].ID); !cmp.Equal(got, nodes) {
 				t.Errorf("shard %d is on %v, want %v", i, got, nodes)
 			}
 		}

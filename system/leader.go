@@ -16,10 +16,10 @@ type Leader interface {
 	// Confirm is a read barrier: the leader confirms its leadership. A replica that has applied the
 	// entry at index has everything that was acknowledged before the call.
 	Confirm(ctx context.Context) (index uint64, err error)
-	// Ask and Prove call the oracle; see raft.Oracle. voted is the caller's report of the term of its
+	// Ask and CheckClaims call the oracle; see raft.Oracle. voted is the caller's report of the term of its
 	// own replica, or zero for none.
 	Ask(ctx context.Context, count int, by raft.Leading, voted raft.Voted) (raft.Block, error)
-	Prove(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error)
+	CheckClaims(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error)
 }
 
 // Here returns this node's replica of the system shard as a Leader, whether or not it leads.
@@ -45,9 +45,9 @@ func (h here) Ask(ctx context.Context, count int, by raft.Leading, voted raft.Vo
 	return h.c.askHere(ctx, count, by, voted)
 }
 
-// Prove checks claims at this node's oracle.
-func (h here) Prove(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
-	return h.c.proveHere(ctx, claims)
+// CheckClaims checks claims at this node's oracle.
+func (h here) CheckClaims(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
+	return h.c.checkClaimsHere(ctx, claims)
 }
 
 // caller returns a raft.Caller that sends calls to the system shard's leader.

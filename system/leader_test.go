@@ -10,17 +10,17 @@ func TestInstanceStays(t *testing.T) {
 		node NodeRecord
 		want bool
 	}{
-		{NodeRecord{ID: 1, Instance: "a"}, true},
-		{NodeRecord{ID: 1, Instance: "a", Name: "n"}, true},
-		{NodeRecord{ID: 1, Instance: "b"}, false},
+		{NodeRecord{ID: 1, DataDirID: "a"}, true},
+		{NodeRecord{ID: 1, DataDirID: "a", Name: "n"}, true},
+		{NodeRecord{ID: 1, DataDirID: "b"}, false},
 		{NodeRecord{ID: 1}, false},
-		{NodeRecord{ID: 3, Instance: "c"}, false},
+		{NodeRecord{ID: 3, DataDirID: "c"}, false},
 	} {
 		if got := s.apply(kindNode, tc.node); got != tc.want {
 			t.Errorf("%+v: %t", tc.node, got)
 		}
 	}
-	if n := s.m.State().Nodes[1]; n.Instance != "a" || n.Name != "n" {
+	if n := s.m.State().Nodes[1]; n.DataDirID != "a" || n.Name != "n" {
 		t.Errorf("node 1 is %+v", n)
 	}
 	s.reloaded()

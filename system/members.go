@@ -82,7 +82,7 @@ var (
 // memberReasons are the errors that a memberCommand can return. Nodes of different versions
 // compare their texts, so the texts must not change.
 var memberReasons = []error{
-	ErrMemberExists, ErrPeerURLExists, ErrTooManyLearners, ErrNotLearner, ErrMembersChanged, ErrOldProgram, ErrNotMember, ErrInstance,
+	ErrMemberExists, ErrPeerURLExists, ErrTooManyLearners, ErrNotLearner, ErrMembersChanged, ErrOldProgram, ErrNotMember, ErrOtherDataDir,
 	ErrFirstMember, ErrTooFewNodes,
 }
 
@@ -122,7 +122,7 @@ func (r *run) changeMember(p memberCommand) (reason string, err error) {
 	case opAdd:
 		n = NodeRecord{ID: p.ID, PeerURLs: p.PeerURLs, Learner: p.Learner, Standby: s.Placement.SystemVoters != 0}
 	case opJoin:
-		n.Instance, n.Version = p.DataDirID, p.Version
+		n.DataDirID, n.Version = p.DataDirID, p.Version
 		r.addReplicas(s, n.ID)
 	case opPromote:
 		n.Learner = false
@@ -154,9 +154,9 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 		return ErrNotMember
 	case p.Op == opPromote && !n.Learner:
 		return ErrNotLearner
-	case p.Op == opJoin && n.Instance != "" && n.Instance != p.DataDirID:
-		return ErrInstance
-	case p.Op == opJoin && n.Instance == "" && s.System.replicaOn(n.ID) != 0:
+	case p.Op == opJoin && n.DataDirID != "" && n.DataDirID != p.DataDirID:
+		return ErrOtherDataDir
+	case p.Op == opJoin && n.DataDirID == "" && s.System.replicaOn(n.ID) != 0:
 		return ErrFirstMember
 	case p.Op == opJoin && p.Version < s.Cluster.Version:
 		return ErrOldProgram
@@ -182,7 +182,7 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 }
 
 // Admits checks a node and its data directory ID against the membership. It returns ErrRemoved if
-// the member was removed, and ErrNotMember if it is unknown. It returns ErrInstance if the member
+// the member was removed, and ErrNotMember if it is unknown. It returns ErrOtherDataDir if the member
 // is bound to another data directory: such a node may have cast votes that it no longer remembers.
 func (s *State) Admits(node uint64, instance string) error {
 	_, removed := s.Removed[node]
@@ -192,8 +192,8 @@ func (s *State) Admits(node uint64, instance string) error {
 		return ErrRemoved
 	case !ok:
 		return ErrNotMember
-	case known.Instance != "" && known.Instance != instance:
-		return ErrInstance
+	case known.DataDirID != "" && known.DataDirID != instance:
+		return ErrOtherDataDir
 	}
 	return nil
 }
@@ -284,5 +284,5 @@ func (s *State) ReplicaOf(shardID, node uint64) uint64 { return s.Shard(shardID)
 // Voters returns the members that vote, or will once their replicas have caught up, ordered by ID.
 // It omits members that are leaving.
 func (s *State) Voters() []NodeRecord {
-	return slices.DeleteFunc(s.SortedNodes(), func(n NodeRecord) bool { return n.Learner || n.Leaving || n.Instance == "" })
+	return slices.DeleteFunc(s.SortedNodes(), func(n NodeRecord) bool { return n.Learner || n.Leaving || n.DataDirID == "" })
 }

@@ -30,7 +30,7 @@ func three(t *testing.T) *system {
 	p := cluster(10)
 	p.Nodes = nil
 	for id, name := range []string{"a", "b", "c"} {
-		p.Nodes = append(p.Nodes, NodeRecord{ID: uint64(id) + 7, Name: name, PeerURLs: []string{"http://" + name + ":1"}, Instance: name, Version: Version})
+		p.Nodes = append(p.Nodes, NodeRecord{ID: uint64(id) + 7, Name: name, PeerURLs: []string{"http://" + name + ":1"}, DataDirID: name, Version: Version})
 	}
 	p.Shards = append(p.Shards, ShardRecord{ID: shardmap.FirstDataShard + 1})
 	for i := range p.Shards {
@@ -60,7 +60,7 @@ func TestMembers(t *testing.T) {
 		{"join with an old program", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "d", Version: 1}, ErrOldProgram},
 		{"join", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "d", Version: Version}, nil},
 		{"join again", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "d", Version: Version}, nil},
-		{"join with another directory", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "e", Version: Version}, ErrInstance},
+		{"join with another directory", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "e", Version: Version}, ErrOtherDataDir},
 		{"promote", memberCommand{Op: opPromote, ID: 40}, nil},
 		{"promote again", memberCommand{Op: opPromote, ID: 40}, ErrNotLearner},
 		{"promote nobody", memberCommand{Op: opPromote, ID: 42}, ErrNotMember},

@@ -30,10 +30,10 @@ type MoveRecord struct {
 	Cancelled bool `json:"cancelled,omitempty"`
 }
 
-// Holders returns the nodes whose replica of a shard votes and stays, in rising order. While no factor is
+// StoringNodes returns the nodes whose replica of a shard votes and stays, in rising order. While no factor is
 // set, that includes a new member whose replicas are still catching up. During a move it includes the new
 // replica once the old one is leaving, which may be one request timeout before its promotion.
-func (s *State) Holders(shardID uint64) (nodes []uint64) {
+func (s *State) StoringNodes(shardID uint64) (nodes []uint64) {
 	h := s.Shard(shardID)
 	for id, node := range h.Replicas {
 		if id != h.Joining && s.MayVote(shardID, node) && !s.Leaves(shardID, id) {
@@ -53,7 +53,7 @@ func (s *State) MayVote(shardID, node uint64) bool {
 // VotersOf returns the nodes that store a shard and may lead it: those among Holders that have
 // started and are not leaving.
 func (s *State) VotersOf(shardID uint64) []uint64 {
-	return slices.DeleteFunc(s.Holders(shardID), func(node uint64) bool { return s.Nodes[node].Leaving || s.Nodes[node].Instance == "" })
+	return slices.DeleteFunc(s.StoringNodes(shardID), func(node uint64) bool { return s.Nodes[node].Leaving || s.Nodes[node].DataDirID == "" })
 }
 
 // Leaves reports whether a replica is to be removed from its group. With a factor, the data replicas of a
@@ -102,7 +102,7 @@ func (c *Cluster) AdvanceMove(ctx context.Context, shardID, version uint64) erro
 
 // CheckMove returns the error with which MoveReplica would be rejected in this state, or nil.
 func (s *State) CheckMove(shardID, from, to uint64) error {
-	h, holders := s.Shards[shardID], s.Holders(shardID)
+	h, holders := s.Shards[shardID], s.StoringNodes(shardID)
 	switch {
 	case !s.Active(shardID):
 		return fmt.Errorf("%w: %d", ErrNoShard, shardID)
@@ -137,7 +137,7 @@ func (s *State) checkTarget(h ShardRecord, node uint64) error {
 		why = "is draining"
 	case n.Learner:
 		why = "is a learner; promote it first"
-	case n.Instance == "":
+	case n.DataDirID == "":
 		why = "has never started"
 	default:
 		return nil

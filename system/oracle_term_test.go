@@ -66,7 +66,7 @@ func TestOracleRespondsOnlyWithinOneTerm(t *testing.T) {
 			return err
 		},
 		"confirm a shard's leader": func(ctx context.Context, c *Cluster) error {
-			_, _, err := c.Prove(ctx, []raft.Claim{{}})
+			_, _, err := c.CheckClaims(ctx, []raft.Claim{{}})
 			return err
 		},
 	} {

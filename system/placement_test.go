@@ -19,7 +19,7 @@ func placedBootstrap(t *testing.T, n, shards, factor int) (bootstrap, error) {
 	members := make(map[uint64]uint64)
 	for id := uint64(1); id <= uint64(n); id++ {
 		name := fmt.Sprintf("n%d", id)
-		nodes, members[id] = append(nodes, NodeRecord{ID: id, Name: name, PeerURLs: []string{name}, Instance: name, Version: Version}), id
+		nodes, members[id] = append(nodes, NodeRecord{ID: id, Name: name, PeerURLs: []string{name}, DataDirID: name, Version: Version}), id
 	}
 	var splits [][]byte
 	for i := 1; i < shards; i++ {
@@ -87,7 +87,7 @@ func cancel(shard uint64) placementCommand  { return placementCommand{Op: opCanc
 
 func (s *system) holds(shard uint64, want ...uint64) {
 	s.t.Helper()
-	if got := s.m.State().Holders(shard); !slices.Equal(got, want) {
+	if got := s.m.State().StoringNodes(shard); !slices.Equal(got, want) {
 		s.t.Fatalf("holders of shard %d: %v, want %v", shard, got, want)
 	}
 }
@@ -119,7 +119,7 @@ func TestFirstCopysets(t *testing.T) {
 	s = placed(t, 7, 7, 3)
 	count := make(map[uint64]int)
 	for id, h := range s.m.State().Shards {
-		holders := s.m.State().Holders(id)
+		holders := s.m.State().StoringNodes(id)
 		if len(holders) != 3 || holders[0] <= 3 && holders[2] > 3 || !maps.Equal(h.Born, h.Replicas) || !s.m.State().Initial(id) {
 			t.Errorf("shard %d: %+v", id, h)
 		}

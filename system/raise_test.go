@@ -33,7 +33,7 @@ func TestRaiseCommand(t *testing.T) {
 // Any other command might stop a member that still runs an earlier release.
 func TestOutdatedClusterTakesOnlyTheRaise(t *testing.T) {
 	c, made := startOracle(t, func(string) {}), cluster(10)
-	self := NodeRecord{ID: 1, Name: "a", Instance: "directory"}
+	self := NodeRecord{ID: 1, Name: "a", DataDirID: "directory"}
 	made.Cluster.Version, made.Nodes = 15, []NodeRecord{{ID: 1, Version: 15}, {ID: 2, Version: 15}}
 	if _, err := c.propose(t.Context(), kindBootstrap, made); err != nil {
 		t.Fatal(err)

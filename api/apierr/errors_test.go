@@ -91,7 +91,7 @@ func TestToStatus(t *testing.T) {
 			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node",
 		},
 		{
-			&router.WideError{}, codes.Unimplemented,
+			&router.CrossShardError{}, codes.Unimplemented,
 			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node: " +
 				`the keys from "" on are split at ""`,
 		},
@@ -152,7 +152,7 @@ func TestPredicatesAgreeWithStatuses(t *testing.T) {
 	}
 	all := []error{
 		nil, context.Canceled, context.DeadlineExceeded, errors.New("disk on fire"),
-		&router.WideError{}, &tenant.ExceededError{}, &diskspace.ShortError{},
+		&router.CrossShardError{}, &tenant.ExceededError{}, &diskspace.ShortError{},
 	}
 	for _, s := range sentinels {
 		if text := s.is.Error(); !slices.Contains(elsewhere, s.is) && !strings.HasPrefix(text, "lock: ") && !fromSystem(s.is) {

@@ -53,16 +53,16 @@ type acquiredJSON struct {
 
 // notAcquiredJSON is the response to an acquire that did not get the lock in time.
 type notAcquiredJSON struct {
-	Acquired     bool             `json:"acquired"`
-	Code         apierr.Code      `json:"error_code"`
-	LockKey      string           `json:"lock_key"`
-	ClientID     string           `json:"client_id"`
-	Position     int32            `json:"position"`
-	Holders      []lockjson.Place `json:"holders"`
-	Revision     int64            `json:"revision"`
-	DelayedMS    int64            `json:"delayed_ms,omitempty"`
-	DelayedToken int64            `json:"delayed_token,omitempty"`
-	MinimumHold  bool             `json:"minimum_hold,omitempty"`
+	Acquired     bool                  `json:"acquired"`
+	Code         apierr.Code           `json:"error_code"`
+	LockKey      string                `json:"lock_key"`
+	ClientID     string                `json:"client_id"`
+	Position     int32                 `json:"position"`
+	Holders      []lockjson.QueueEntry `json:"holders"`
+	Revision     int64                 `json:"revision"`
+	DelayedMS    int64                 `json:"delayed_ms,omitempty"`
+	DelayedToken int64                 `json:"delayed_token,omitempty"`
+	MinimumHold  bool                  `json:"minimum_hold,omitempty"`
 }
 
 type renewJSON struct {
@@ -101,8 +101,8 @@ type validateJSON struct {
 }
 
 type validatedJSON struct {
-	Valid   bool             `json:"valid"`
-	Holders []lockjson.Place `json:"holders"`
+	Valid   bool                  `json:"valid"`
+	Holders []lockjson.QueueEntry `json:"holders"`
 }
 
 type forceReleaseJSON struct {

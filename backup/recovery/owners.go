@@ -53,7 +53,7 @@ func (r *Recovered) lost() (lost []Lost) {
 			continue
 		}
 		l := Lost{ID: s.Shard, Keys: s.Keys}
-		for _, node := range r.system.Holders(s.Shard) {
+		for _, node := range r.system.StoringNodes(s.Shard) {
 			l.Nodes = append(l.Nodes, r.system.Nodes[node].Name)
 		}
 		slices.Sort(l.Nodes)
@@ -64,7 +64,7 @@ func (r *Recovered) lost() (lost []Lost) {
 
 // uncovered returns the index of the first piece without an owner, or -1.
 func (r *Recovered) uncovered() int {
-	return slices.IndexFunc(r.owners, func(p shardmap.Piece) bool { return p.Shard == 0 })
+	return slices.IndexFunc(r.owners, func(p shardmap.Span) bool { return p.Shard == 0 })
 }
 
 // readShard replays the newest log of a data shard, and takes the shard if it owns something that no newer
@@ -117,9 +117,9 @@ func (r *Recovered) partlyReplaced(owned keys.Set, id uint64) bool {
 func (r *Recovered) claim(id uint64, owned keys.Set) (claimed bool) {
 	for _, span := range owned {
 		for _, border := range [][]byte{span.Start, span.End} {
-			at, found := slices.BinarySearchFunc(r.owners, border, func(p shardmap.Piece, border []byte) int { return bytes.Compare(p.Start, border) })
+			at, found := slices.BinarySearchFunc(r.owners, border, func(p shardmap.Span, border []byte) int { return bytes.Compare(p.Start, border) })
 			if !found {
-				r.owners = slices.Insert(r.owners, at, shardmap.Piece{Start: border, Shard: r.owners[at-1].Shard})
+				r.owners = slices.Insert(r.owners, at, shardmap.Span{Start: border, Shard: r.owners[at-1].Shard})
 			}
 		}
 	}

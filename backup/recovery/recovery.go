@@ -62,9 +62,9 @@ type Damaged struct {
 // Recovered is what was left of a cluster.
 type Recovered struct {
 	// Shards are the system shard and the data shards, by id.
-	Shards  []Shard
-	Settled shard.Settled
-	Leases  *shard.OfflineLeases
+	Shards     []Shard
+	Resolution shard.Resolution
+	Leases     *shard.OfflineLeases
 	// Superseded are the retired shards that were used because no replica of a successor is active. Writes
 	// to their keys after the reshard are lost.
 	Superseded []uint64
@@ -167,7 +167,7 @@ func build(ctx context.Context, directories []Directory, options Options, fail f
 	if err := r.readShards(offline, options.DropMissing); err != nil {
 		return nil, err
 	}
-	if r.Settled, err = offline.Settle(); err != nil {
+	if r.Resolution, err = offline.ResolveTransactions(); err != nil {
 		return nil, err
 	}
 	r.Leases = offline.Leases()
@@ -257,7 +257,7 @@ func (r *Recovered) took(from *replica, host string, rev int64) error {
 	}
 	s.Replicas = len(voters)
 	if r.system.Placement.Factor != 0 && host == dataHost {
-		s.Replicas = max(s.Replicas, len(r.system.Holders(s.ID))) // the log may end before replicas were added
+		s.Replicas = max(s.Replicas, len(r.system.StoringNodes(s.ID))) // the log may end before replicas were added
 	} else if from.Damage() != nil {
 		s.Replicas = max(s.Replicas, len(r.system.Nodes)-len(r.system.Standbys()))
 	}

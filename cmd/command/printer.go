@@ -182,8 +182,8 @@ func (p *printer) event(name string, rev int64, e *latchkeyv1.LockEvent) {
 		p.encode(struct {
 			lockjson.Event
 			// Nested repeats the queue entry for scripts written against earlier releases.
-			Nested lockjson.Place `json:"place"`
-		}{event, event.Place})
+			Nested lockjson.QueueEntry `json:"place"`
+		}{event, event.QueueEntry})
 		return
 	}
 	p.eventRow(rev, event.Event, event.FencingToken, who(e.Place), e.Reason)

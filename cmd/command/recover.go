@@ -174,13 +174,13 @@ func sayRecovered(out io.Writer, output string, found *recovery.Recovered) error
 		say("DROPPED: no replica of shard %d survives; keys from %q up to %s are missing, and their locks are free.", l.ID, l.Keys.Start, end)
 	}
 	say("Writes that were in flight may have taken effect.")
-	if n := found.Settled.Finished; n > 0 {
+	if n := found.Resolution.Finished; n > 0 {
 		say("Applied %d pending changes of committed cross-shard transactions.", n)
 	}
-	if n := found.Settled.Dropped; n > 0 {
+	if n := found.Resolution.Dropped; n > 0 {
 		say("Dropped %d uncommitted cross-shard transactions.", n)
 	}
-	for _, t := range found.Settled.Torn {
+	for _, t := range found.Resolution.Torn {
 		say("TORN: the transaction at revision %d lost its changes on shard %d; its changes on other shards are present.", t.Rev, t.ShardID)
 	}
 	if n := found.Leases.Lost; n > 0 {

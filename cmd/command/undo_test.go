@@ -96,7 +96,7 @@ func TestUndo(t *testing.T) {
 				n.put(key, "old")
 			}
 			n.put("p/lock/1", "old", lease)
-			n.put("p/lock/mirrored", queue.Mark+"{}")
+			n.put("p/lock/mirrored", queue.ValuePrefix+"{}")
 			stream, err := n.Client.Snapshot(t.Context())
 			n.must(stream, err)
 			saved, err := io.ReadAll(stream)
@@ -301,7 +301,7 @@ func TestUndoFindFetchesNoValues(t *testing.T) {
 	for i := range 10 {
 		n.put(fmt.Sprint("p/", i), strings.Repeat("x", size))
 	}
-	n.put("p/mirrored", queue.Mark+strings.Repeat("x", size))
+	n.put("p/mirrored", queue.ValuePrefix+strings.Repeat("x", size))
 	n.remove("p/")
 	received := 0
 	conn, err := grpc.NewClient(n.Endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStatsHandler(byteCounter{&received}))

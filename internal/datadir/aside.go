@@ -18,7 +18,7 @@ func (r *Repairs) complete() error {
 	if record.Admitted == nil || record.Damage == nil {
 		return nil
 	}
-	if found, _ := d.read(); !found || d.id.Instance != record.Admitted.Instance {
+	if found, _ := d.read(); !found || d.id.DataDirID != record.Admitted.DataDirID {
 		if err := r.setAside(record.Damage.Successor); err != nil {
 			return fmt.Errorf("set the damaged data in %s aside: %w", r.path, err)
 		}

@@ -24,7 +24,7 @@ func TestFlippedBitInIdentity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old := `{"format":2,"node_id":"7","peer_secret":"ab","instance":"` + d.id.Instance + `","whole":true}`
+	old := `{"format":2,"node_id":"7","peer_secret":"ab","instance":"` + d.id.DataDirID + `","whole":true}`
 	write(c.FS, "data/node.json", strings.Replace(old, "whole", "whold", 1))
 	if _, err := start(); !errors.Is(err, ErrTorn) {
 		t.Fatalf("a misspelled field: %v", err)

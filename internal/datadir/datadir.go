@@ -105,8 +105,8 @@ type Identity struct {
 	Nodes []Member `json:"nodes,omitempty"`
 	// LogShards is the number of workers that write the data shards' Raft log.
 	LogShards uint64 `json:"log_shards"`
-	// Instance is drawn at random for this directory.
-	Instance string `json:"instance"`
+	// DataDirID is drawn at random for this directory.
+	DataDirID string `json:"instance"`
 	// Replica is the id of the replicas of a node that joined a cluster that was there, in each shard; 0 for one of the
 	// cluster's first nodes.
 	Replica uint64 `json:"replica,omitempty"`
@@ -181,8 +181,8 @@ type Config struct {
 	// cluster that is there. It is given the directory's instance, which is written down before, so that a first start that was cut
 	// asks for the same again.
 	Join func(instance string) (Identity, error)
-	// KeepInstance keeps the instance of an unfinished first start, which may have asked to join with it.
-	KeepInstance bool
+	// KeepDataDirID keeps the instance of an unfinished first start, which may have asked to join with it.
+	KeepDataDirID bool
 	// Repair, unless nil, is called after the directory is locked and before it is checked.
 	Repair func(*Repairs) error
 	// Migrate is called for a directory of format 1.
@@ -361,19 +361,19 @@ func (d *Dir) create(c Config) error {
 	case d.id.Listed && len(c.New.Nodes) <= 1: // a restart without the cluster flags must not create a cluster of one
 		c.New = d.id
 	}
-	instance, err := newInstance()
+	instance, err := newDataDirID()
 	if err != nil {
 		return err
 	}
-	if c.KeepInstance && d.id.Instance != "" {
-		instance = d.id.Instance
+	if c.KeepDataDirID && d.id.DataDirID != "" {
+		instance = d.id.DataDirID
 	}
 	c.New.Objectors, c.New.Listed = d.id.Objectors, d.id.Listed
 	return d.become(c, c.New, instance)
 }
 
-// newInstance draws an instance.
-func newInstance() (string, error) {
+// newDataDirID draws an instance.
+func newDataDirID() (string, error) {
 	var seed [16]byte
 	if _, err := rand.Read(seed[:]); err != nil {
 		return "", fmt.Errorf("draw instance: %w", err)
@@ -384,13 +384,13 @@ func newInstance() (string, error) {
 // join writes an instance, unless an earlier attempt has, and then the identity of the node that the cluster
 // gives to it.
 func (d *Dir) join(c Config) error {
-	instance := d.id.Instance
+	instance := d.id.DataDirID
 	if !d.id.Joining {
 		var err error
-		if instance, err = newInstance(); err != nil {
+		if instance, err = newDataDirID(); err != nil {
 			return err
 		}
-		d.id = Identity{Instance: instance, Joining: true, Objectors: d.id.Objectors}
+		d.id = Identity{DataDirID: instance, Joining: true, Objectors: d.id.Objectors}
 		if err := d.write(); err != nil {
 			return err
 		}
@@ -406,7 +406,7 @@ func (d *Dir) join(c Config) error {
 // become writes an identity.
 func (d *Dir) become(c Config, id Identity, instance string) error {
 	d.id = id
-	d.id.Instance, d.id.Whole = instance, false
+	d.id.DataDirID, d.id.Whole = instance, false
 	if c.LogShards != 0 {
 		d.id.LogShards = c.LogShards
 	}
@@ -454,7 +454,7 @@ func (d *Dir) makePart(dir string) error {
 	if err := d.fs.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", dir, err)
 	}
-	if err := d.writeFile(dir, markerFile, []byte(d.id.Instance)); err != nil {
+	if err := d.writeFile(dir, markerFile, []byte(d.id.DataDirID)); err != nil {
 		return fmt.Errorf("mark %s: %w", dir, err)
 	}
 	return nil
@@ -482,7 +482,7 @@ func (d *Dir) checkMarkers() error {
 			return fmt.Errorf("%w: %s is missing or empty, or lacks the file %s; put it back, %s", ErrTorn, dir, markerFile, Lost)
 		case err != nil:
 			return fmt.Errorf("read marker: %w", err)
-		case string(b) != d.id.Instance:
+		case string(b) != d.id.DataDirID:
 			return fmt.Errorf("%w: %s belongs to another data directory, or its file %s is damaged; put the right one back, %s",
 				ErrTorn, dir, markerFile, Lost)
 		}

@@ -51,7 +51,7 @@ func TestIdentityStays(t *testing.T) {
 	if !cmp.Equal(d.Identity(), first) {
 		t.Errorf("identity became %+v, was %+v", d.Identity(), first)
 	}
-	if first.NodeID != 7 || first.LogShards != 2 || first.Instance == "" || !first.Whole {
+	if first.NodeID != 7 || first.LogShards != 2 || first.DataDirID == "" || !first.Whole {
 		t.Errorf("identity %+v", first)
 	}
 }
@@ -60,7 +60,7 @@ func TestInstancesDiffer(t *testing.T) {
 	a, b := open(t, configOn(vfs.NewMem())), open(t, configOn(vfs.NewMem()))
 	defer closed(t, a)
 	defer closed(t, b)
-	if a.Identity().Instance == b.Identity().Instance {
+	if a.Identity().DataDirID == b.Identity().DataDirID {
 		t.Error("two directories are one instance")
 	}
 }
@@ -281,7 +281,7 @@ func TestUnfinishedIdentityIsMadeAnew(t *testing.T) {
 	closed(t, d)
 	c.New.Nodes = []Member{{ID: 9, Name: "n", PeerURLs: []string{"http://a:1"}}}
 	d = open(t, c)
-	if d.Identity().Instance == first.Instance || !cmp.Equal(d.Identity().Nodes, c.New.Nodes) {
+	if d.Identity().DataDirID == first.DataDirID || !cmp.Equal(d.Identity().Nodes, c.New.Nodes) {
 		t.Errorf("the second start found %+v", d.Identity())
 	}
 	closed(t, d)
@@ -308,7 +308,7 @@ func TestJoiningKeepsItsInstance(t *testing.T) {
 	}
 	closed(t, d)
 	d = open(t, c)
-	if id := d.Identity(); id.NodeID != 9 || id.Replica != 4 || len(asked) != 3 || asked[0] == "" || asked[1] != asked[0] || asked[2] != asked[0] || id.Instance != asked[0] {
+	if id := d.Identity(); id.NodeID != 9 || id.Replica != 4 || len(asked) != 3 || asked[0] == "" || asked[1] != asked[0] || asked[2] != asked[0] || id.DataDirID != asked[0] {
 		t.Errorf("identity %+v, asked for %q", id, asked)
 	}
 	closed(t, d)

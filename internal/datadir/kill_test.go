@@ -52,7 +52,7 @@ func TestKillRestartPowerCut(t *testing.T) {
 					t.Fatalf("killed at operation %d: %v", n, err)
 				}
 				d := &Dir{fs: disk.CrashClone(vfs.CrashCloneCfg{}), path: "/var/lib/node"}
-				if err := d.checkStopped(); err != nil || d.id.Instance != served.Instance {
+				if err := d.checkStopped(); err != nil || d.id.DataDirID != served.DataDirID {
 					t.Fatalf("killed at operation %d: the node that served is gone: %v", n, err)
 				}
 			}

@@ -22,9 +22,9 @@ const (
 
 // Owner is the member whose data a directory holds. Cluster and Member are 0 if they are unknown.
 type Owner struct {
-	Instance string `json:"instance"`
-	Cluster  uint64 `json:"cluster,string"`
-	Member   uint64 `json:"member,string"`
+	DataDirID string `json:"instance"`
+	Cluster   uint64 `json:"cluster,string"`
+	Member    uint64 `json:"member,string"`
 }
 
 // Damage is the mark of a directory that awaits its repair.
@@ -84,7 +84,7 @@ func openRepairs(fsys vfs.FS, path string) (*Repairs, error) {
 		return nil, err
 	}
 	if d := r.record.Damage; d != nil {
-		if owner, ok := r.ownerLocked(); !ok || owner.Instance != d.Owner.Instance {
+		if owner, ok := r.ownerLocked(); !ok || owner.DataDirID != d.Owner.DataDirID {
 			r.record.Damage = nil // the marked data is gone
 		}
 	}
@@ -104,12 +104,12 @@ func (r *Repairs) ownerLocked() (Owner, bool) {
 	found, _ := d.read() // node.json may be the damaged file
 	if !found {
 		marker, _ := d.readFile(r.fs.PathJoin(r.path, stateDir, markerFile))
-		d.id = Identity{Instance: string(marker), Whole: !r.has(restoreDir) && (r.has(stateDir) || r.has(raftDir))}
+		d.id = Identity{DataDirID: string(marker), Whole: !r.has(restoreDir) && (r.has(stateDir) || r.has(raftDir))}
 	}
-	if d.id.Instance == r.record.Owner.Instance {
+	if d.id.DataDirID == r.record.Owner.DataDirID {
 		return r.record.Owner, d.id.Whole
 	}
-	return Owner{Instance: d.id.Instance}, d.id.Whole
+	return Owner{DataDirID: d.id.DataDirID}, d.id.Whole
 }
 
 // update stores a changed copy of the record, unless change fails.
@@ -157,7 +157,7 @@ func (r *Repairs) Mark(reason string) error {
 		}
 		if next.Damage == nil {
 			next.Damage = &Damage{Reason: reason, Owner: owner}
-			next.Damage.Successor, err = newInstance()
+			next.Damage.Successor, err = newDataDirID()
 		}
 		return err
 	})
@@ -170,7 +170,7 @@ func (r *Repairs) Damage() *Damage { return r.current().Damage }
 // repair. It takes effect when Config.Repair returns, or at the next Open.
 func (r *Repairs) Admit(id Identity) error {
 	return r.update(func(next *repairRecord) error {
-		id.Instance, id.Joining = next.Damage.Successor, true
+		id.DataDirID, id.Joining = next.Damage.Successor, true
 		next.Admitted, next.Total = &id, next.Total+1
 		next.Times = append([]time.Time{time.Now()}, next.Times[:min(len(next.Times), MaxRepairs-1)]...)
 		return nil

@@ -55,7 +55,7 @@ func TestPowerCutWhileSettingAside(t *testing.T) {
 			if id.NodeID != 2 || r.Total() != 1 || r.Damage() != nil || len(r.Aside()) != 1 {
 				t.Fatalf("after %d steps: member %d with %+v", steps, id.NodeID, r.current())
 			}
-			if aside, err := OpenStopped(disk, r.PathOf(r.Aside()[0])); err != nil || aside.Identity().Instance != old.Instance {
+			if aside, err := OpenStopped(disk, r.PathOf(r.Aside()[0])); err != nil || aside.Identity().DataDirID != old.DataDirID {
 				t.Fatalf("after %d steps, the old directory is lost: %v", steps, err)
 			}
 		}

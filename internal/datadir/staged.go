@@ -20,7 +20,7 @@ func (d *Dir) StageBackup(save func(io.Writer) error) (sum []byte, err error) {
 }
 
 // CommitRestore stores the identity that goes with the staged backup. The caller must then close the directory.
-func (d *Dir) CommitRestore(id Identity) error { return d.become(Config{}, id, d.id.Instance) }
+func (d *Dir) CommitRestore(id Identity) error { return d.become(Config{}, id, d.id.DataDirID) }
 
 // settleStaged completes or discards what StageBackup has left.
 func (d *Dir) settleStaged() error {
@@ -45,8 +45,8 @@ func (d *Dir) settleStaged() error {
 // Its backup must have every shard. The caller must then close the directory.
 func (d *Dir) RestoreAlone() error {
 	id, r := d.id, *d.id.Restore
-	r.Plan.Placement.Factor, r.Plan.Holders = 0, nil
+	r.Plan.Placement.Factor, r.Plan.StoringNodes = 0, nil
 	id.Restore, id.Objectors = &r, nil
 	id.Nodes = slices.DeleteFunc(slices.Clone(id.Nodes), func(m Member) bool { return m.ID != id.NodeID })
-	return d.become(Config{}, id, id.Instance)
+	return d.become(Config{}, id, id.DataDirID)
 }

@@ -12,7 +12,7 @@ import (
 func TestPowerCutWhileStaging(t *testing.T) {
 	for done, steps := false, 0; !done; steps++ {
 		disk, left := vfs.NewCrashableMem(), math.MaxInt
-		c := Config{Path: "/d", New: Identity{NodeID: 1}, KeepInstance: true, FS: errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
+		c := Config{Path: "/d", New: Identity{NodeID: 1}, KeepDataDirID: true, FS: errorfs.Wrap(disk, errorfs.InjectorFunc(func(errorfs.Op) error {
 			if left--; left < 0 {
 				return errorfs.ErrInjected
 			}
@@ -22,7 +22,7 @@ func TestPowerCutWhileStaging(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		instance := d.Identity().Instance
+		instance := d.Identity().DataDirID
 		left = steps
 		_, err = d.StageBackup(func(w io.Writer) error {
 			_, err := io.WriteString(w, "backup")
@@ -40,7 +40,7 @@ func TestPowerCutWhileStaging(t *testing.T) {
 		content, _ := d.readFile(d.Backup())
 		_, staged := c.FS.Stat(d.Backup() + newSuffix)
 		restored := d.Identity().Restore != nil
-		if committed && !restored || restored != (string(content) == "backup") || staged == nil || d.Identity().Instance != instance {
+		if committed && !restored || restored != (string(content) == "backup") || staged == nil || d.Identity().DataDirID != instance {
 			t.Fatalf("after %d steps: %+v with the backup %q", steps, d.Identity(), content)
 		}
 	}

@@ -23,7 +23,7 @@ func parse(t *testing.T, text string) (waits []Wait) {
 		if err != nil {
 			t.Fatal(line, err)
 		}
-		w := Wait{Client: f[0], Lock: f[3], Place: Place{f[3] + "/" + f[0], rev}, Calls: []string{fmt.Sprint(f[0], "#", rev)}}
+		w := Wait{Client: f[0], Lock: f[3], EntryRef: EntryRef{f[3] + "/" + f[0], rev}, Calls: []string{fmt.Sprint(f[0], "#", rev)}}
 		w.Room, _ = strconv.Atoi(f[7])
 		for b := range strings.SplitSeq(tail, ",") {
 			f := append(strings.Fields(b), make([]string, 4)...)
@@ -35,7 +35,7 @@ func parse(t *testing.T, text string) (waits []Wait) {
 				t.Fatal(line, err)
 			}
 			permits, _ := strconv.Atoi(f[3])
-			w.Before = append(w.Before, Before{Place{w.Lock + "/" + f[0], rev}, f[0], permits})
+			w.Before = append(w.Before, Before{EntryRef{w.Lock + "/" + f[0], rev}, f[0], permits})
 		}
 		waits = append(waits, w)
 	}
@@ -136,7 +136,7 @@ func TestFind(t *testing.T) {
 		for _, d := range found {
 			// The proof is enough: with nothing else known, the same call fails.
 			again := Find(d.Proof)
-			if !slices.ContainsFunc(again, func(o Deadlock) bool { return o.Cycle[0].Place == d.Cycle[0].Place }) {
+			if !slices.ContainsFunc(again, func(o Deadlock) bool { return o.Cycle[0].EntryRef == d.Cycle[0].EntryRef }) {
 				t.Errorf("%s: the proof of %q shows %q", tc.name, names([]Deadlock{d}), names(again))
 			}
 		}
@@ -152,13 +152,13 @@ func TestFindModel(t *testing.T) {
 	for range 5000 {
 		waits := randomWaits(random)
 		found := Find(waits)
-		over := map[Place]bool{}
+		over := map[EntryRef]bool{}
 		for i, d := range found {
 			deadlocks++
-			left := slices.DeleteFunc(slices.Clone(waits), func(w Wait) bool { return over[w.Place] })
+			left := slices.DeleteFunc(slices.Clone(waits), func(w Wait) bool { return over[w.EntryRef] })
 			stuck := modelStuck(left)
 			for j, w := range d.Cycle {
-				if !slices.ContainsFunc(stuck, func(o Wait) bool { return o.Place == w.Place }) {
+				if !slices.ContainsFunc(stuck, func(o Wait) bool { return o.EntryRef == w.EntryRef }) {
 					t.Fatalf("%+v is in no deadlock of %+v", w, left)
 				}
 				next := d.Cycle[(j+1)%len(d.Cycle)]
@@ -172,9 +172,9 @@ func TestFindModel(t *testing.T) {
 			if len(modelStuck(d.Proof)) != len(d.Proof) {
 				t.Fatalf("the proof of deadlock %d of %+v is none: %+v", i, waits, d.Proof)
 			}
-			over[d.Cycle[0].Place] = true
+			over[d.Cycle[0].EntryRef] = true
 		}
-		left := slices.DeleteFunc(slices.Clone(waits), func(w Wait) bool { return over[w.Place] })
+		left := slices.DeleteFunc(slices.Clone(waits), func(w Wait) bool { return over[w.EntryRef] })
 		if stuck := modelStuck(left); len(stuck) > 0 {
 			t.Fatalf("%+v are still in a deadlock of %+v", stuck, waits)
 		}
@@ -191,7 +191,7 @@ func modelStuck(waits []Wait) (stuck []Wait) {
 		n := 0
 		for i, own := range waits {
 			switch {
-			case own.Client != b.Client, own.Lock == w.Lock && own.Place != b.Place:
+			case own.Client != b.Client, own.Lock == w.Lock && own.EntryRef != b.EntryRef:
 			case ended[i]:
 				return false
 			default:
@@ -247,7 +247,7 @@ func randomWaits(random *rand.Rand) (waits []Wait) {
 		rev++
 		l, name := random.IntN(locks), fmt.Sprint("c", c)
 		w := Wait{Client: name, Lock: fmt.Sprint("l", l), Calls: []string{name}}
-		w.Place = Place{w.Lock + "/" + name, rev}
+		w.EntryRef = EntryRef{w.Lock + "/" + name, rev}
 		semaphore := l < 2
 		if semaphore {
 			w.Room = random.IntN(3)
@@ -256,7 +256,7 @@ func randomWaits(random *rand.Rand) (waits []Wait) {
 			continue
 		}
 		for _, h := range queues[l] {
-			b := Before{Place{w.Lock + "/" + h.client, h.rev}, h.client, 0}
+			b := Before{EntryRef{w.Lock + "/" + h.client, h.rev}, h.client, 0}
 			if semaphore {
 				b.Permits = h.permits
 			}

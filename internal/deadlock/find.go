@@ -30,7 +30,7 @@ func Find(waits []Wait) []Deadlock {
 		}
 		d := g.deadlock(g.cycle(slices.MaxFunc(stuck, older)))
 		found = append(found, d)
-		g.end(d.Cycle[0].Place)
+		g.end(d.Cycle[0].EntryRef)
 	}
 }
 
@@ -87,9 +87,9 @@ func (g *graph) settle() {
 }
 
 // end takes the waits with a place for ended.
-func (g *graph) end(p Place) {
+func (g *graph) end(p EntryRef) {
 	for _, w := range g.waits {
-		if w.Place == p {
+		if w.EntryRef == p {
 			w.ends, w.over = true, true
 			g.open = append(g.open, g.behind[w.Client]...)
 		}
@@ -120,7 +120,7 @@ func (g *graph) reasons(w *wait, b Before) (all []*wait) {
 	}
 	for _, own := range g.clients[b.Client] {
 		switch {
-		case own.over, own.Lock == w.Lock && own.Place != b.Place:
+		case own.over, own.Lock == w.Lock && own.EntryRef != b.EntryRef:
 		case own.ends:
 			return nil
 		default:

@@ -2,16 +2,16 @@ package deadlock
 
 import "slices"
 
-// Place is a place in the queue of a lock: a key and its create revision. One that has gone
+// EntryRef is a place in the queue of a lock: a key and its create revision. One that has gone
 // never comes back, and what is before it was there before it.
-type Place struct {
+type EntryRef struct {
 	Key     string
 	Created int64
 }
 
 // Before is a place that stands before one that waits, and is in its way.
 type Before struct {
-	Place
+	EntryRef
 	// Client is whose place it is. It is never empty: nobody knows what a client without a name
 	// waits for.
 	Client string
@@ -22,7 +22,7 @@ type Before struct {
 
 // Wait is a place that calls of a client wait with, as one node knows it.
 type Wait struct {
-	Place
+	EntryRef
 	Client, Lock string
 	// Room is how many permits of the semaphore may be taken before it; 0 if it is none.
 	Room int
@@ -36,14 +36,14 @@ type Wait struct {
 // a wait with a call that was there both times has lasted from the first time to the second, and so has
 // a place that was in its way both times. All other waits may end.
 func Lasting(earlier, later []Wait) []Wait {
-	known := make(map[Place][]Wait, len(earlier))
+	known := make(map[EntryRef][]Wait, len(earlier))
 	for _, w := range earlier {
-		known[w.Place] = append(known[w.Place], w)
+		known[w.EntryRef] = append(known[w.EntryRef], w)
 	}
 	lasting := make([]Wait, 0, len(later))
 	for _, w := range later {
 		var before []Before
-		for _, was := range known[w.Place] {
+		for _, was := range known[w.EntryRef] {
 			if slices.ContainsFunc(w.Calls, func(call string) bool { return slices.Contains(was.Calls, call) }) {
 				before = slices.DeleteFunc(slices.Clone(w.Before), func(b Before) bool { return !slices.Contains(was.Before, b) })
 			}

@@ -130,7 +130,7 @@ func start(t *testing.T, change func(*Config)) *net3 {
 	}
 	for id := uint64(1); id <= 3; id++ {
 		c := Config{
-			Secret: []byte("secret"), Node: id, Instance: fmt.Sprint("disk of ", id), Timeout: testTimeout,
+			Secret: []byte("secret"), Node: id, DataDirID: fmt.Sprint("disk of ", id), Timeout: testTimeout,
 			ClusterID: func() uint64 { return 0 },
 			URLs: func(node uint64) []string {
 				if n.doors[node] == nil {

@@ -91,6 +91,6 @@ func (m *Mesh) admitGuest(ctx context.Context, j Joining) ([]byte, error) {
 
 // digest identifies a guest's request.
 func (j Joining) digest() []byte {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %d", j.GuestKey, j.PeerURLs, j.Instance, j.Version))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %d", j.GuestKey, j.PeerURLs, j.DataDirID, j.Version))
 	return sum[:]
 }

@@ -32,7 +32,7 @@ func TestOnlyTheGuestAtTheAddedURLJoins(t *testing.T) {
 	})
 	member := []string{"http://" + n.doors[1].Addr().String()}
 	newGuest := func(urls []string) *Guest {
-		g, err := NewGuest(Config{Timeout: testTimeout, Log: slog.New(slog.DiscardHandler)}, Joining{PeerURLs: urls, Instance: "disk"})
+		g, err := NewGuest(Config{Timeout: testTimeout, Log: slog.New(slog.DiscardHandler)}, Joining{PeerURLs: urls, DataDirID: "disk"})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -59,8 +59,8 @@ type Hello struct {
 	// Cluster is the cluster's id, 0 while the node does not know it.
 	Cluster uint64 `json:"cluster,omitempty"`
 	// Node is the node's ID, and Instance its data directory ID.
-	Node     uint64 `json:"node"`
-	Instance string `json:"instance"`
+	Node      uint64 `json:"node"`
+	DataDirID string `json:"instance"`
 	// Process is a random ID of the mesh, which distinguishes processes of the same node.
 	Process string `json:"process,omitempty"`
 	// Membership is the zero value if the node does not send it.
@@ -75,9 +75,9 @@ type Membership struct {
 	URLs []string `json:"urls,omitempty"`
 	// Zone is its failure domain, if it has one.
 	Zone string `json:"zone,omitempty"`
-	// Other is the data directory ID that the node has on record for the recipient, or empty if it
+	// PeerDataDirID is the data directory ID that the node has on record for the recipient, or empty if it
 	// has none.
-	Other string `json:"other,omitempty"`
+	PeerDataDirID string `json:"other,omitempty"`
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs
 	// an old release.
 	Initial uint64 `json:"initial,omitempty"`
@@ -136,7 +136,7 @@ func wrongNode(want, found uint64) string {
 
 // hello returns this node's current Hello for a peer.
 func (m *Mesh) hello(other uint64) Hello {
-	h := Hello{Cluster: m.cfg.ClusterID(), Node: m.cfg.Node, Instance: m.cfg.Instance, Process: m.process}
+	h := Hello{Cluster: m.cfg.ClusterID(), Node: m.cfg.Node, DataDirID: m.cfg.DataDirID, Process: m.process}
 	if m.cfg.Membership != nil {
 		h.Membership = m.cfg.Membership(other)
 	}

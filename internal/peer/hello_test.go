@@ -42,7 +42,7 @@ func TestRefusedHandshakes(t *testing.T) {
 		{"token", func(c *Config) { c.Secret = []byte("another") }, RefusedCluster, "--initial-cluster-token"},
 		{"cluster", func(c *Config) { c.ClusterID = func() uint64 { return 6 } }, RefusedCluster, "cluster 6, this node to cluster 5"},
 		{"unknown", func(c *Config) { c.Node = 4 }, RefusedOther, "node 4 is not known"},
-		{"disk", func(c *Config) { c.Instance = "new disk" }, RefusedBarred, "another data directory"},
+		{"disk", func(c *Config) { c.DataDirID = "new disk" }, RefusedBarred, "another data directory"},
 		{"address", func(c *Config) {
 			urls := c.URLs
 			c.URLs = func(uint64) []string { return urls(3) }
@@ -57,7 +57,7 @@ func TestRefusedHandshakes(t *testing.T) {
 					switch {
 					case h.Node > 3:
 						return fmt.Errorf("node %x is not known here", h.Node)
-					case h.Instance != fmt.Sprint("disk of ", h.Node):
+					case h.DataDirID != fmt.Sprint("disk of ", h.Node):
 						return fmt.Errorf("%w: it has another data directory", ErrBarred)
 					}
 					return nil
@@ -97,7 +97,7 @@ func TestWhatNodesSayOfTheMembers(t *testing.T) {
 	var mu sync.Mutex
 	heard := make(map[[2]uint64]Membership)
 	says := func(from, to uint64) Membership {
-		return Membership{Version: from, URLs: []string{fmt.Sprint("http://", from)}, Other: fmt.Sprint("disk of ", to)}
+		return Membership{Version: from, URLs: []string{fmt.Sprint("http://", from)}, PeerDataDirID: fmt.Sprint("disk of ", to)}
 	}
 	n := start(t, func(c *Config) {
 		self := c.Node

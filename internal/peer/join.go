@@ -12,9 +12,9 @@ import (
 type Joining struct {
 	// PeerURLs are the node's peer URLs. They identify the member that it wants to become.
 	PeerURLs []string `json:"peer_urls"`
-	// Instance is its data directory ID, and Version the highest cluster version that it supports.
-	Instance string `json:"instance"`
-	Version  uint32 `json:"version"`
+	// DataDirID is its data directory ID, and Version the highest cluster version that it supports.
+	DataDirID string `json:"instance"`
+	Version   uint32 `json:"version"`
 	// Members are the peer URLs of each member in its configuration, including itself.
 	Members [][]string `json:"members"`
 	// Name is set if the node asks to be added automatically.
@@ -51,7 +51,7 @@ func (r *Repair) IsInquiry() bool { return r != nil && r.Name == "" }
 // Join asks the member at urls to admit this node, which has no ID and no mesh yet. It returns the member's response
 // and Hello. The error wraps a RefusedError if the member has rejected the request.
 func Join(ctx context.Context, cfg Config, urls []string, j Joining) (admission []byte, member Hello, err error) {
-	cfg.Node, cfg.Instance = 0, j.Instance
+	cfg.Node, cfg.DataDirID = 0, j.DataDirID
 	cfg.ClusterID = func() uint64 { return 0 }
 	cfg.URLs = func(uint64) []string { return urls }
 	m := New(cfg)

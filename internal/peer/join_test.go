@@ -27,14 +27,14 @@ func TestJoin(t *testing.T) {
 	})
 	door := []string{fmt.Sprint("http://", n.doors[2].Addr())}
 	ask := func(change func(c *Config, j *Joining)) ([]byte, error) {
-		c, j := Config{Secret: []byte("secret"), Log: slog.New(slog.DiscardHandler)}, Joining{PeerURLs: []string{"http://x:1"}, Instance: "disk of 4", Version: 5}
+		c, j := Config{Secret: []byte("secret"), Log: slog.New(slog.DiscardHandler)}, Joining{PeerURLs: []string{"http://x:1"}, DataDirID: "disk of 4", Version: 5}
 		shortly(&c)
 		change(&c, &j)
 		told, _, err := Join(t.Context(), c, door, j)
 		return told, err
 	}
 	got, err := ask(func(*Config, *Joining) {})
-	if err != nil || string(got) != "node 4" || heard.Instance != "disk of 4" || !slices.Equal(heard.PeerURLs, []string{"http://x:1"}) {
+	if err != nil || string(got) != "node 4" || heard.DataDirID != "disk of 4" || !slices.Equal(heard.PeerURLs, []string{"http://x:1"}) {
 		t.Errorf("told %q, %v; heard %+v", got, err, heard)
 	}
 	var refused *RefusedError

@@ -9,7 +9,7 @@ import (
 // The transaction requests its commit revision after the command has applied, so the commit revision exceeds all earlier
 // allocations. The command carries only a lower bound: the highest revision that the leader has used or closed.
 //
-//   - Once the command is in a batch, Promise treats it as a write at the next revision and waits for it. The
+//   - Once the command is in a batch, CloseRevision treats it as a write at the next revision and waits for it. The
 //     transaction may commit before the leader has applied the command, because a follower can apply it first.
 //   - Until the oracle's first response in a term, the command does request a revision, to make the oracle record the
 //     term. The request for the commit revision cannot do that, because it comes from another shard. Without the
@@ -21,7 +21,7 @@ func (c *call) revisionCount() int {
 	if c.Announces {
 		return 1
 	}
-	return c.Numbers
+	return c.Revisions
 }
 
 // announcesLocked reports whether the queued announcing commands need their own turn, because there is no pending batch with

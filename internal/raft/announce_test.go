@@ -78,7 +78,7 @@ func TestAnnouncingGoesWithNumbers(t *testing.T) {
 				defer giveUp()
 				var wg sync.WaitGroup
 				wg.Go(func() {
-					if _, err := a.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("y"), Numbers: 1}); (err == nil) != answers {
+					if _, err := a.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("y"), Revisions: 1}); (err == nil) != answers {
 						t.Errorf("the command with a number: %v", err)
 					}
 				})

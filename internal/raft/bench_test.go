@@ -6,7 +6,7 @@ import "testing"
 func BenchmarkEntry(b *testing.B) {
 	const n = 100
 	h := batchHeader{term: 7, number: 12_345, count: n, compacted: -1}
-	c := Command{ID: CommandID{Origin: 1 << 60, Sequence: 1 << 20}, Kind: 1, Payload: make([]byte, 300)}
+	c := Command{ID: CommandID{Gateway: 1 << 60, Sequence: 1 << 20}, Kind: 1, Payload: make([]byte, 300)}
 	write := func(dst []byte) []byte {
 		dst = appendBatchHeader(dst, h)
 		for range n {

@@ -12,12 +12,12 @@ type Proposal struct {
 	// Kind and Payload make up the command. The caller must not modify the payload after submitting it.
 	Kind    Kind
 	Payload []byte
-	// Numbers is how many consecutive revisions the command needs from the oracle. It may be 0.
-	Numbers int
+	// Revisions is how many consecutive revisions the command needs from the oracle. It may be 0.
+	Revisions int
 	// CrossShard says that other shards may also apply changes at these revisions.
 	CrossShard bool
 	// Announces marks a command, such as a Prepare, whose transaction gets its revision only after the command has applied.
-	// Numbers must be 0. The command carries a lower bound instead: the highest revision used or closed so far. Promise
+	// Numbers must be 0. The command carries a lower bound instead: the highest revision used or closed so far. CloseRevision
 	// treats the command as a write at the next revision.
 	Announces bool
 	// Follows orders a command that takes no revision: it enters the log after all commands to which this leader has

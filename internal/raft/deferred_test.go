@@ -29,17 +29,17 @@ func TestPatientCommandGoesWithTheNext(t *testing.T) {
 				c := newOrderedCluster(t, 1)
 				defer c.close()
 				nd, _ := c.leader(0)
-				if err := <-nd.add(t, Proposal{Numbers: numbers}); err != nil {
+				if err := <-nd.add(t, Proposal{Revisions: numbers}); err != nil {
 					t.Fatal(err)
 				}
 				index := nd.r.Applied()
-				first, second := nd.add(t, Proposal{Numbers: numbers, Patience: BehindOthers}), nd.add(t, Proposal{Numbers: numbers, Patience: BehindOthers})
+				first, second := nd.add(t, Proposal{Revisions: numbers, Patience: BehindOthers}), nd.add(t, Proposal{Revisions: numbers, Patience: BehindOthers})
 				synctest.Wait()
 				if now := nd.r.Applied(); now != index {
 					t.Fatalf("%d entries for commands that wait", now-index)
 				}
 				began := time.Now()
-				for _, settled := range []<-chan error{nd.add(t, Proposal{Numbers: numbers}), first, second} {
+				for _, settled := range []<-chan error{nd.add(t, Proposal{Revisions: numbers}), first, second} {
 					if err := <-settled; err != nil {
 						t.Fatal(err)
 					}
@@ -54,7 +54,7 @@ func TestPatientCommandGoesWithTheNext(t *testing.T) {
 					nd.r.batchLatency = batch
 					nd.r.mu.Unlock()
 					began := time.Now()
-					if err := <-nd.add(t, Proposal{Numbers: numbers, Patience: BehindOthers}); err != nil {
+					if err := <-nd.add(t, Proposal{Revisions: numbers, Patience: BehindOthers}); err != nil {
 						t.Fatal(err)
 					}
 					if took := time.Since(began); took != want {
@@ -178,7 +178,7 @@ func TestDeadlinePassesBetweenClockReads(t *testing.T) {
 				}
 				nd.r.mu.Unlock()
 				select {
-				case err := <-nd.add(t, Proposal{Numbers: revisions, Patience: BehindOthers}):
+				case err := <-nd.add(t, Proposal{Revisions: revisions, Patience: BehindOthers}):
 					if err != nil {
 						t.Fatal(err)
 					}

@@ -30,7 +30,7 @@ var errBadEntry = errors.New("malformed entry")
 // CommandID identifies a command uniquely. Origin is a random value that the gateway chose at startup, and Sequence is
 // a counter on that gateway. An ID appears in at most one batch.
 type CommandID struct {
-	Origin   uint64
+	Gateway  uint64
 	Sequence uint64
 }
 
@@ -41,9 +41,9 @@ type Kind uint8
 // machine must copy any bytes that it keeps.
 type Command struct {
 	ID CommandID
-	// Number is the command's first revision, or 0 if it has none. For an announcing command, it is an exclusive lower
+	// Revision is the command's first revision, or 0 if it has none. For an announcing command, it is an exclusive lower
 	// bound for the transaction's commit revision.
-	Number int64
+	Revision int64
 	// Compacted is the cluster's compaction revision when the batch got its revisions; the shard's own may lag. It is -1
 	// before the first compaction, and in a batch that got no revisions from the oracle.
 	Compacted int64
@@ -83,10 +83,10 @@ func appendBatchHeader(dst []byte, h batchHeader) []byte {
 }
 
 func appendCommand(dst []byte, c Command, hasRevisions bool) []byte {
-	dst = binary.BigEndian.AppendUint64(dst, c.ID.Origin)
+	dst = binary.BigEndian.AppendUint64(dst, c.ID.Gateway)
 	dst = binary.AppendUvarint(dst, c.ID.Sequence)
 	if hasRevisions {
-		dst = binary.AppendUvarint(dst, uint64(c.Number))
+		dst = binary.AppendUvarint(dst, uint64(c.Revision))
 	}
 	dst = append(dst, byte(c.Kind))
 	dst = binary.AppendUvarint(dst, uint64(len(c.Payload)))
@@ -149,7 +149,7 @@ func (r *entryReader) command(hasRevisions bool) (c Command, err error) {
 	if len(r.rest) < 8 {
 		return Command{}, errBadEntry
 	}
-	c.ID.Origin = binary.BigEndian.Uint64(r.rest)
+	c.ID.Gateway = binary.BigEndian.Uint64(r.rest)
 	r.rest = r.rest[8:]
 	if c.ID.Sequence, err = r.uvarint(); err != nil {
 		return Command{}, err
@@ -159,7 +159,7 @@ func (r *entryReader) command(hasRevisions bool) (c Command, err error) {
 		if err != nil || number > math.MaxInt64 {
 			return Command{}, errBadEntry
 		}
-		c.Number = int64(number)
+		c.Revision = int64(number)
 	}
 	if len(r.rest) == 0 {
 		return Command{}, errBadEntry

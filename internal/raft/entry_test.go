@@ -31,7 +31,7 @@ func TestEntryRoundTrip(t *testing.T) {
 				Payload: rapid.SliceOf(rapid.Byte()).Draw(t, "payload"),
 			}
 			if h.hasRevisions {
-				c.Number = rapid.Int64Min(0).Draw(t, "order")
+				c.Revision = rapid.Int64Min(0).Draw(t, "order")
 			}
 			return c
 		}), 0, 5).Draw(t, "commands")
@@ -50,7 +50,7 @@ func TestEntryRoundTrip(t *testing.T) {
 		}
 		for _, want := range commands {
 			c, err := r.command(h.hasRevisions)
-			if err != nil || c.ID != want.ID || c.Number != want.Number || c.Kind != want.Kind || !bytes.Equal(c.Payload, want.Payload) {
+			if err != nil || c.ID != want.ID || c.Revision != want.Revision || c.Kind != want.Kind || !bytes.Equal(c.Payload, want.Payload) {
 				t.Fatalf("command %+v, %v; want %+v", c, err, want)
 			}
 		}
@@ -66,7 +66,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(appendBegin(nil, 7))
 	for _, numbered := range []bool{false, true} {
 		header := appendBatchHeader(nil, batchHeader{term: 1, number: 2, count: 1, hasRevisions: numbered})
-		f.Add(appendCommand(header, Command{ID: CommandID{3, 4}, Number: 6, Kind: 5, Payload: []byte("payload")}, numbered))
+		f.Add(appendCommand(header, Command{ID: CommandID{3, 4}, Revision: 6, Kind: 5, Payload: []byte("payload")}, numbered))
 	}
 	f.Add([]byte{entryFormat, entryBatch, 0x80})
 	f.Fuzz(func(t *testing.T, entry []byte) {

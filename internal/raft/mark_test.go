@@ -14,8 +14,8 @@ func TestMark(t *testing.T) {
 		defer c.close()
 		a, term := c.leader(0)
 		settled := stall(t, c, a)
-		m, ok := a.r.Mark(term)
-		if _, other := a.r.Mark(term + 1); !ok || other {
+		m, ok := a.r.LastBatch(term)
+		if _, other := a.r.LastBatch(term + 1); !ok || other {
 			t.Fatalf("marks of the term served: %v, of another: %v", ok, other)
 		}
 		c.net.heal()
@@ -58,7 +58,7 @@ func TestMarkOfADeposedLeader(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		m, ok := a.r.Mark(term)
+		m, ok := a.r.LastBatch(term)
 		if !ok {
 			t.Fatal("the old leader has heard of the new one: the run shows nothing")
 		}

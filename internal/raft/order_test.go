@@ -28,8 +28,8 @@ func (o *counter) Ask(_ context.Context, count int, _ Leading) (Block, error) {
 	return b, nil
 }
 
-// Prove confirms no claim.
-func (*counter) Prove(_ context.Context, claims []Claim) (Since, []bool, error) {
+// CheckClaims confirms no claim.
+func (*counter) CheckClaims(_ context.Context, claims []Claim) (Since, []bool, error) {
 	return Since{}, make([]bool, len(claims)), nil
 }
 
@@ -44,7 +44,7 @@ func (nd *testNode) addOnce(cell string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	_, err := nd.r.Submit(ctx, Proposal{
-		Kind: kindAdd, Payload: []byte(cell), Numbers: 1, Writes: Writes{Spans: []keys.Span{keys.Point([]byte(cell))}},
+		Kind: kindAdd, Payload: []byte(cell), Revisions: 1, Writes: Writes{Spans: []keys.Span{keys.Point([]byte(cell))}},
 	})
 	return err
 }
@@ -91,8 +91,8 @@ func TestDuplicatedNumberedProposalAppliesOnce(t *testing.T) {
 	})
 }
 
-// A snapshot replaces the state while Promise waits for a command. The replica cannot know whether the snapshot
-// includes the command, so Promise fails, whatever the new index.
+// A snapshot replaces the state while CloseRevision waits for a command. The replica cannot know whether the snapshot
+// includes the command, so CloseRevision fails, whatever the new index.
 func TestPromiseFailsWhenTheStateJumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newOrderedCluster(t, 3)
@@ -113,7 +113,7 @@ func TestPromiseFailsWhenTheStateJumps(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 		promised := make(chan error, 1)
 		go func() {
-			_, err := a.r.Promise(context.Background(), 100, []keys.Span{keys.Point([]byte("x"))})
+			_, err := a.r.CloseRevision(context.Background(), 100, []keys.Span{keys.Point([]byte("x"))})
 			promised <- err
 		}()
 		time.Sleep(5 * time.Millisecond)
@@ -162,7 +162,7 @@ func (o *stuck) Ask(ctx context.Context, count int, by Leading) (Block, error) {
 	return o.counter.Ask(ctx, count, by)
 }
 
-// A Promise that waits for an earlier oracle request fails when the term ends, without waiting for that request's timeout.
+// A CloseRevision that waits for an earlier oracle request fails when the term ends, without waiting for that request's timeout.
 func TestPromiseEndsWithTheLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oracle := &stuck{counter: counter{last: 1}}
@@ -178,7 +178,7 @@ func TestPromiseEndsWithTheLeadership(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 		promised := make(chan error, 1)
 		go func() {
-			_, err := a.r.Promise(t.Context(), 100, nil)
+			_, err := a.r.CloseRevision(t.Context(), 100, nil)
 			promised <- err
 		}()
 		time.Sleep(5 * time.Millisecond)
@@ -218,7 +218,7 @@ func (o *scriptedOracle) Ask(ctx context.Context, count int, _ Leading) (Block, 
 	}
 }
 
-// A write's revision can wait behind an earlier oracle request, where Promise does not see it. If Promise closes that
+// A write's revision can wait behind an earlier oracle request, where CloseRevision does not see it. If CloseRevision closes that
 // revision meanwhile, the write needs a new one.
 func TestClosedRevisionIsNotUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestClosedRevisionIsNotUsed(t *testing.T) {
 
 		ctx, abandon := context.WithCancel(t.Context())
 		defer abandon()
-		calls.Go(func() { _, _ = nd.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("earlier"), Numbers: 1}) })
+		calls.Go(func() { _, _ = nd.r.Submit(ctx, Proposal{Kind: kindAdd, Payload: []byte("earlier"), Revisions: 1}) })
 		earlier := <-oracle.requests
 		calls.Go(func() {
 			if err := nd.addOnce("x"); err != nil {
@@ -243,7 +243,7 @@ func TestClosedRevisionIsNotUsed(t *testing.T) {
 
 		promised := make(chan error, 1)
 		calls.Go(func() {
-			_, err := nd.r.Promise(t.Context(), closed, nil)
+			_, err := nd.r.CloseRevision(t.Context(), closed, nil)
 			promised <- err
 		})
 		synctest.Wait()

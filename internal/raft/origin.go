@@ -55,7 +55,7 @@ type Expected struct {
 
 // ID returns the ID of command i.
 func (e *Expected) ID(i int) CommandID {
-	return CommandID{Origin: e.r.host.origin, Sequence: e.first + uint64(i)}
+	return CommandID{Gateway: e.r.host.gatewayID, Sequence: e.first + uint64(i)}
 }
 
 // Sent records the leader's response to forwarded command i. It fails the command if err means that it will never
@@ -116,7 +116,7 @@ func (r *Replica) Expect(n int) (*Expected, error) {
 // takeExpected removes and returns the call that waits for a forwarded command, or nil. The state machine calls it for
 // each command of a batch that this replica did not propose.
 func (r *Replica) takeExpected(id CommandID) *call {
-	if id.Origin != r.host.origin {
+	if id.Gateway != r.host.gatewayID {
 		return nil
 	}
 	r.mu.Lock()

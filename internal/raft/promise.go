@@ -6,7 +6,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// Promise closes revision rev for the keys in reads, or for all keys if reads is nil. A replica that has applied index
+// CloseRevision closes revision rev for the keys in reads, or for all keys if reads is nil. A replica that has applied index
 // has every change to those keys up to rev, and no further one can appear. rev must come from the oracle.
 //
 // Errors are those of Confirm. The steps must run in this order:
@@ -17,30 +17,30 @@ import (
 //  4. Confirm leadership. No other leader can then acknowledge a change up to rev that this one lacks: earlier leaders'
 //     entries applied before the begin entry, and later leaders will get higher revisions.
 //  5. Wait for the commands that got a revision up to rev before step 3 and may write the keys.
-func (r *Replica) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
-	p, err := r.BeginPromise(ctx, rev)
+func (r *Replica) CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
+	p, err := r.BeginCloseRevision(ctx, rev)
 	if err != nil {
 		return 0, err
 	}
 	return p.Of(ctx, reads)
 }
 
-// Promised is the result of steps 1 to 4 of Promise, which do not depend on the keys. Reads that arrived before those
+// ClosedRevision is the result of steps 1 to 4 of CloseRevision, which do not depend on the keys. Reads that arrived before those
 // steps began may share it.
-type Promised struct {
+type ClosedRevision struct {
 	r      *Replica
 	rev    int64
 	resets uint64
 }
 
-// BeginPromise runs steps 1 to 4 of Promise: it raises the closed revision to rev and confirms leadership.
-func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error) {
+// BeginCloseRevision runs steps 1 to 4 of CloseRevision: it raises the closed revision to rev and confirms leadership.
+func (r *Replica) BeginCloseRevision(ctx context.Context, rev int64) (*ClosedRevision, error) {
 	if err := r.awaitOracleRequests(ctx); err != nil {
 		return nil, err
 	}
 	r.mu.Lock()
 	r.closedRev = max(r.closedRev, rev)
-	p := &Promised{r: r, rev: rev, resets: r.resets}
+	p := &ClosedRevision{r: r, rev: rev, resets: r.resets}
 	r.mu.Unlock()
 	r.Stall("promise")
 	if err := r.Confirm(ctx); err != nil {
@@ -49,9 +49,9 @@ func (r *Replica) BeginPromise(ctx context.Context, rev int64) (*Promised, error
 	return p, nil
 }
 
-// Of runs step 5 of Promise: it waits for in-flight writes to the keys in reads, or to any key if reads is nil. It may
+// Of runs step 5 of CloseRevision: it waits for in-flight writes to the keys in reads, or to any key if reads is nil. It may
 // be called at any later time, because the replica tracks each such write until it has applied or never will.
-func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err error) {
+func (p *ClosedRevision) Of(ctx context.Context, reads []keys.Span) (index uint64, err error) {
 	for {
 		index, gone, err := p.check(reads)
 		if gone == nil {
@@ -67,7 +67,7 @@ func (p *Promised) Of(ctx context.Context, reads []keys.Span) (index uint64, err
 
 // check is the non-blocking form of Of. If a conflicting write is in flight, gone is not nil, and the caller must check
 // again after it is closed.
-func (p *Promised) check(reads []keys.Span) (index uint64, gone <-chan struct{}, err error) {
+func (p *ClosedRevision) check(reads []keys.Span) (index uint64, gone <-chan struct{}, err error) {
 	r := p.r
 	r.mu.Lock()
 	defer r.mu.Unlock()

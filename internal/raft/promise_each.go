@@ -6,12 +6,12 @@ import (
 	"sync"
 )
 
-// PromiseEach closes rev for all keys of several ordered shards, as PromiseAll does. The replicas must share a host and
+// CloseRevisionOnEach closes rev for all keys of several ordered shards, as CloseRevisionForAll does. The replicas must share a host and
 // an oracle. It calls answer once per replica as soon as its result is known, possibly concurrently, and returns after
 // the last call. Attempts continue after ctx ends, because other callers may have joined them.
 //
-// The steps are those of Promise, but one oracle request (Oracle.Prove) replaces the shards' ReadIndex rounds in step
-// 4. A shard whose claim fails falls back to PromiseAll. Closing rev only requires that no later leader has or will get
+// The steps are those of CloseRevision, but one oracle request (Oracle.CheckClaims) replaces the shards' ReadIndex rounds in step
+// 4. A shard whose claim fails falls back to CloseRevisionForAll. Closing rev only requires that no later leader has or will get
 // a revision up to rev. A Claim shows that this leader passed Confirm during the oracle's current epoch (Since), so:
 //
 //   - The entries of earlier terms have all applied here.
@@ -19,12 +19,12 @@ import (
 //   - If it got a revision up to rev during the epoch, the oracle recorded its term before allocating rev, and rejects
 //     the claim.
 //   - Any revision that it gets in the future exceeds rev.
-func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer func(r *Replica, index uint64, err error)) {
+func CloseRevisionOnEach(ctx context.Context, rev int64, replicas []*Replica, answer func(r *Replica, index uint64, err error)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	alone := func(r *Replica) {
 		wg.Go(func() {
-			index, err := r.PromiseAll(ctx, rev)
+			index, err := r.CloseRevisionForAll(ctx, rev)
 			answer(r, index, err)
 		})
 	}
@@ -61,13 +61,13 @@ func PromiseEach(ctx context.Context, rev int64, replicas []*Replica, answer fun
 
 // claimed is one shard's attempt to close a revision, at the point where the oracle must confirm the shard's leader.
 type claimed struct {
-	*Promised
+	*ClosedRevision
 
 	claim   Claim
 	attempt *resolution
 }
 
-// claim starts closing rev for PromiseEach, up to the point at which the oracle must confirm the leadership. It
+// claim starts closing rev for CloseRevisionOnEach, up to the point at which the oracle must confirm the leadership. It
 // returns nil if the replica does not serve as leader, or would first have to wait for pending oracle requests.
 func (r *Replica) claim(rev int64) *claimed {
 	r.mu.Lock()
@@ -78,8 +78,8 @@ func (r *Replica) claim(rev int64) *claimed {
 	}
 	r.closedRev = max(r.closedRev, rev)
 	c := &claimed{
-		Promised: &Promised{r: r, rev: rev, resets: r.resets},
-		claim:    Claim{Leading: Leading{ShardID: r.shardID, Term: r.serving}}, attempt: r.resolving.begin(rev),
+		ClosedRevision: &ClosedRevision{r: r, rev: rev, resets: r.resets},
+		claim:          Claim{Leading: Leading{ShardID: r.shardID, Term: r.serving}}, attempt: r.resolving.begin(rev),
 	}
 	if r.confirmed.Term == r.serving {
 		c.claim.Since = r.confirmed.Since
@@ -138,7 +138,7 @@ func confirmClaims(ctx context.Context, begun []*claimed) []bool {
 		claims[i] = c.claim
 	}
 	r.Stall("claim")
-	since, confirmed, err := r.oracle.Prove(ctx, claims)
+	since, confirmed, err := r.oracle.CheckClaims(ctx, claims)
 	r.Stall("claimed")
 	if err != nil || len(confirmed) != len(claims) {
 		return make([]bool, len(claims))

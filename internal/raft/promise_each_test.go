@@ -33,7 +33,7 @@ func (o *witness) Ask(ctx context.Context, count int, by Leading) (Block, error)
 	return b, err
 }
 
-func (o *witness) Prove(ctx context.Context, claims []Claim) (since Since, proved []bool, err error) {
+func (o *witness) CheckClaims(ctx context.Context, claims []Claim) (since Since, proved []bool, err error) {
 	o.claimed <- struct{}{}
 	select {
 	case <-o.prove:
@@ -46,9 +46,9 @@ func (o *witness) Prove(ctx context.Context, claims []Claim) (since Since, prove
 	return since, proved, nil
 }
 
-// promiseTogether closes a revision for all keys with PromiseEach.
+// promiseTogether closes a revision for all keys with CloseRevisionOnEach.
 func (nd *testNode) promiseTogether(ctx context.Context, rev int64) (index uint64, err error) {
-	PromiseEach(ctx, rev, []*Replica{nd.r}, func(_ *Replica, at uint64, failed error) { index, err = at, failed })
+	CloseRevisionOnEach(ctx, rev, []*Replica{nd.r}, func(_ *Replica, at uint64, failed error) { index, err = at, failed })
 	return index, err
 }
 
@@ -104,7 +104,7 @@ func TestClaimOutlivesItsCaller(t *testing.T) {
 			}()
 			<-oracle.claimed
 			go func() {
-				_, err := nd.r.PromiseAll(t.Context(), 10)
+				_, err := nd.r.CloseRevisionForAll(t.Context(), 10)
 				joined <- err
 			}()
 			synctest.Wait()

@@ -19,7 +19,7 @@ type resolving struct {
 	// rev is the highest revision closed for all keys. index is the log index that a replica must apply to have all changes
 	// up to rev. Both are protected by mu.
 	//
-	// Invariant: both come from the same Promise call. The machine's resolved revision and the applied index are no
+	// Invariant: both come from the same CloseRevision call. The machine's resolved revision and the applied index are no
 	// substitute, because the machine publishes its revision before the applied index advances.
 	rev   int64
 	index uint64
@@ -34,9 +34,9 @@ type resolution struct {
 	err   error
 }
 
-// PromiseAll closes rev for all keys, as Promise does, and calls ReplicaConfig.Resolved. It returns at once if rev is
+// CloseRevisionForAll closes rev for all keys, as CloseRevision does, and calls ReplicaConfig.Resolved. It returns at once if rev is
 // already closed, and joins a running attempt for rev or a higher revision.
-func (r *Replica) PromiseAll(ctx context.Context, rev int64) (index uint64, err error) {
+func (r *Replica) CloseRevisionForAll(ctx context.Context, rev int64) (index uint64, err error) {
 	index, inFlight, promised := r.resolving.find(rev)
 	if promised {
 		return index, nil
@@ -75,7 +75,7 @@ func (r *Replica) resolveOnce(ctx context.Context, rev int64) (uint64, error) {
 		return index, nil
 	}
 	a := r.resolving.begin(rev)
-	index, err := r.Promise(ctx, rev, nil)
+	index, err := r.CloseRevision(ctx, rev, nil)
 	r.resolve(a, index, err)
 	return index, err
 }

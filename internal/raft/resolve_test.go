@@ -17,7 +17,7 @@ func TestPromisesOfAllKeysAreShared(t *testing.T) {
 		var asking sync.WaitGroup
 		for range 50 {
 			asking.Go(func() {
-				index, err := nd.r.PromiseAll(t.Context(), 100)
+				index, err := nd.r.CloseRevisionForAll(t.Context(), 100)
 				if err != nil || index < before {
 					t.Errorf("promised at %d, %v", index, err)
 				}
@@ -29,10 +29,10 @@ func TestPromisesOfAllKeysAreShared(t *testing.T) {
 		}
 		// No leader is left that could pass Confirm.
 		nd.r.stepDown(ErrNotLeader)
-		if index, err := nd.r.PromiseAll(t.Context(), 100); err != nil || index < before {
+		if index, err := nd.r.CloseRevisionForAll(t.Context(), 100); err != nil || index < before {
 			t.Errorf("what was promised: %d, %v", index, err)
 		}
-		if index, err := nd.r.PromiseAll(t.Context(), 101); err == nil {
+		if index, err := nd.r.CloseRevisionForAll(t.Context(), 101); err == nil {
 			t.Errorf("promised without a leader at %d", index)
 		}
 	})

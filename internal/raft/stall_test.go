@@ -26,7 +26,7 @@ func (o *counter) Ask(_ context.Context, count int, _ raft.Leading) (raft.Block,
 	return b, nil
 }
 
-func (*counter) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
+func (*counter) CheckClaims(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
 	return raft.Since{}, make([]bool, len(claims)), nil
 }
 
@@ -79,7 +79,7 @@ func TestStallThenSlowRenewals(t *testing.T) {
 			if _, err := d.Write(t.Context(), nil, shard.KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := d.RenewAt(t.Context(), 0, id); err != nil {
+			if _, err := d.Renew(t.Context(), 0, id); err != nil {
 				t.Fatal(err)
 			}
 			// No tick reaches the leader's clock.
@@ -88,7 +88,7 @@ func TestStallThenSlowRenewals(t *testing.T) {
 			hear()
 			time.Sleep(silence)
 			for i := range 20 {
-				left, err := d.RenewAt(t.Context(), 0, id)
+				left, err := d.Renew(t.Context(), 0, id)
 				if err != nil || left != ttl {
 					t.Fatalf("%v after the stall, renewal %d: %d, %v", silence, i, left, err)
 				}

@@ -48,7 +48,7 @@ func (r *Replica) addToTurnLocked(c *call) {
 	if !r.awaitingTurn || !c.counted() {
 		return
 	}
-	if now := r.now(); c.Numbers == 0 && r.plainWantsTurnLocked(now) || c.Numbers > 0 && r.needsRevisionsLocked(now) {
+	if now := r.now(); c.Revisions == 0 && r.plainWantsTurnLocked(now) || c.Revisions > 0 && r.needsRevisionsLocked(now) {
 		r.host.turns.add(r)
 	}
 }

@@ -97,7 +97,7 @@ func TestTurnsComeBack(t *testing.T) {
 			added := make(chan error, 8)
 			for range cap(added) {
 				go func() {
-					_, err := a.r.Submit(t.Context(), Proposal{Kind: kindAdd, Payload: []byte("x"), Numbers: 1, Priority: Ordinary})
+					_, err := a.r.Submit(t.Context(), Proposal{Kind: kindAdd, Payload: []byte("x"), Revisions: 1, Priority: Ordinary})
 					added <- err
 				}()
 			}

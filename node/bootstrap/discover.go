@@ -18,7 +18,7 @@ var errOtherCluster = errors.New("it has another cluster than the one that remov
 
 // Discover replaces Check for a node with the state auto whose directory is datadir.Identity.Unbound. listed are
 // the peers in its flags, and former is the cluster whose data it has, or 0. The results are those of Search.Run.
-func (g *Guard) Discover(ctx context.Context, listed []datadir.Member, former uint64,
+func (g *Checker) Discover(ctx context.Context, listed []datadir.Member, former uint64,
 	join func(context.Context, datadir.Member) (datadir.Identity, error),
 ) (*datadir.Identity, error) {
 	s := Search{Peers: listed, Join: join, Log: g.mesh.Log}

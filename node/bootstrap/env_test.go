@@ -45,7 +45,7 @@ type node struct {
 
 	dir   *datadir.Dir
 	mesh  *peer.Mesh
-	guard *Guard
+	guard *Checker
 	// accepted counts its connections, and held is its last log line about being held back.
 	accepted atomic.Int64
 	held     atomic.Pointer[string]
@@ -99,7 +99,7 @@ func (n *node) start() {
 	n.dir, err = datadir.Open(datadir.Config{FS: n.fs, Path: "data", New: id})
 	must(n.t, err)
 	cfg := peer.Config{
-		Secret: []byte(n.token + n.salt), Node: n.ID, Instance: n.dir.Identity().Instance,
+		Secret: []byte(n.token + n.salt), Node: n.ID, DataDirID: n.dir.Identity().DataDirID,
 		ClusterID: func() uint64 { return n.cluster }, Admit: n.admit, Timeout: cmp.Or(n.timeout, patience), Log: slog.New(slog.NewTextHandler(n, nil)),
 	}
 	keys := []peer.Key{{Peer: cfg.Secret, Join: []byte(n.token), Current: true, Valid: context.Background()}}

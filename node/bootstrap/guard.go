@@ -53,9 +53,9 @@ type Config struct {
 	AllowEmpty, AutoRestore bool
 }
 
-// Guard decides whether a node may create a cluster. Its methods may be called from any goroutine, but
+// Checker decides whether a node may create a cluster. Its methods may be called from any goroutine, but
 // Check must be the only user of the directory while it runs.
-type Guard struct {
+type Checker struct {
 	dir     *datadir.Dir
 	mesh    peer.Config
 	secrets []string
@@ -79,11 +79,11 @@ type Guard struct {
 }
 
 // New returns the guard of a node.
-func New(c Config) *Guard {
+func New(c Config) *Checker {
 	id, m := c.Dir.Identity(), c.Mesh
-	g := &Guard{
+	g := &Checker{
 		dir: c.Dir, secrets: c.JoinSecrets, initial: c.Initial, restored: id.Restore != nil, callers: make(chan datadir.Member, 1),
-		mesh:  peer.Config{Keys: m.Keys, Node: m.Node, Instance: m.Instance, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
+		mesh:  peer.Config{Keys: m.Keys, Node: m.Node, DataDirID: m.DataDirID, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
 	g.listen, g.backups, g.allowEmpty, g.autoRestore = c.Listen, c.Backups, c.AllowEmpty, c.AutoRestore
@@ -115,16 +115,16 @@ func digest(members []datadir.Member) uint64 {
 }
 
 // List returns the digest of the initial members.
-func (g *Guard) List() uint64 { return g.digest }
+func (g *Checker) List() uint64 { return g.digest }
 
 // Peers returns the other nodes that the directory or the flags list. The caller must not change the slice.
-func (g *Guard) Peers() []datadir.Member { return g.peers }
+func (g *Checker) Peers() []datadir.Member { return g.peers }
 
 // ListenTime returns Config.Listen.
-func (g *Guard) ListenTime() time.Duration { return g.listen }
+func (g *Checker) ListenTime() time.Duration { return g.listen }
 
 // Describe adds to a node's handshake the fields that its peers' guards read.
-func (g *Guard) Describe(m peer.Membership) peer.Membership {
+func (g *Checker) Describe(m peer.Membership) peer.Membership {
 	veto := g.veto() // first, because the bound is final only when the veto has ended
 	m.Veto = veto[:min(len(veto), maxVeto)]
 	m.Initial, m.Held, m.ChecksAddresses = g.digest, g.held.Load() || veto != "", g.ChecksAddresses()
@@ -135,11 +135,11 @@ func (g *Guard) Describe(m peer.Membership) peer.Membership {
 }
 
 // ChecksAddresses reports whether the node's cluster enforces the peer address check by default. Check may turn that off.
-func (g *Guard) ChecksAddresses() bool { return g.checksAddresses.Load() }
+func (g *Checker) ChecksAddresses() bool { return g.checksAddresses.Load() }
 
 // adoptAddressCheck turns the default address check off if a peer of the same cluster lacks it. That cluster
 // began with an earlier release, so its certificates may not pass.
-func (g *Guard) adoptAddressCheck(verdicts []verdict) error {
+func (g *Checker) adoptAddressCheck(verdicts []verdict) error {
 	lax := func(v verdict) bool { return (v.stance == agrees || v.stance == admits) && !v.checksAddresses }
 	if !g.ChecksAddresses() || !slices.ContainsFunc(verdicts, lax) {
 		return nil
@@ -151,7 +151,7 @@ func (g *Guard) adoptAddressCheck(verdicts []verdict) error {
 // Check returns nil when the node may initialize its directory and start Raft, which is at once if the
 // directory is initialized or the node has joined. It fails if a peer objects, and waits for a majority as long
 // as ctx lasts. The node must serve its mesh meanwhile.
-func (g *Guard) Check(ctx context.Context) error {
+func (g *Checker) Check(ctx context.Context) error {
 	if id := g.dir.Identity(); id.Whole || id.Joining {
 		return nil
 	}
@@ -193,7 +193,7 @@ func (g *Guard) Check(ctx context.Context) error {
 }
 
 // vetoes returns those of this node and its peers. lasting says that one may need an operator.
-func (g *Guard) vetoes(verdicts []verdict) (vetoes []string, lasting bool) {
+func (g *Checker) vetoes(verdicts []verdict) (vetoes []string, lasting bool) {
 	for _, v := range append([]verdict{{peer: datadir.Member{Name: thisNode}, veto: g.veto()}}, verdicts...) {
 		if v.veto != "" {
 			vetoes = append(vetoes, v.peer.Name+": "+v.veto)
@@ -204,7 +204,7 @@ func (g *Guard) vetoes(verdicts []verdict) (vetoes []string, lasting bool) {
 }
 
 // sayHeld logs the result of holdouts, and how to get the node started.
-func (g *Guard) sayHeld(awaited, held []string) {
+func (g *Checker) sayHeld(awaited, held []string) {
 	reset := "empty the data directories of the refused nodes"
 	if g.restored {
 		reset += " and restore them again"
@@ -215,7 +215,7 @@ func (g *Guard) sayHeld(awaited, held []string) {
 }
 
 // refuse records the peers that object, and returns the first objection. It returns nil if there is none.
-func (g *Guard) refuse(verdicts []verdict) error {
+func (g *Checker) refuse(verdicts []verdict) error {
 	var objectors []uint64
 	var first error
 	for _, v := range verdicts {
@@ -236,7 +236,7 @@ func (g *Guard) refuse(verdicts []verdict) error {
 
 // interrupted returns the error of a check whose context ended, after it has recorded the objections so far.
 // The cause is one of them if the node's mesh saw a permanent rejection before the probes did.
-func (g *Guard) interrupted(cause error, verdicts []verdict) error {
+func (g *Checker) interrupted(cause error, verdicts []verdict) error {
 	var refused *peer.RefusedError
 	if errors.As(cause, &refused) && refused.Proved {
 		return g.refuse(slices.Insert(verdicts, 0, verdict{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
@@ -245,7 +245,7 @@ func (g *Guard) interrupted(cause error, verdicts []verdict) error {
 }
 
 // holdouts names the peers that objected at an earlier start and do not agree now, and the peers that wait for such peers.
-func (g *Guard) holdouts(verdicts []verdict) (awaited, held []string) {
+func (g *Checker) holdouts(verdicts []verdict) (awaited, held []string) {
 	for _, v := range verdicts {
 		if v.stance != agrees && slices.Contains(g.dir.Identity().Objectors, v.peer.ID) {
 			awaited = append(awaited, v.peer.Name)
@@ -258,7 +258,7 @@ func (g *Guard) holdouts(verdicts []verdict) (awaited, held []string) {
 }
 
 // majorityAgrees reports whether this node and the peers that agree are a majority of the initial members.
-func (g *Guard) majorityAgrees(verdicts []verdict) bool {
+func (g *Checker) majorityAgrees(verdicts []verdict) bool {
 	votes := 1
 	for _, v := range verdicts {
 		if v.stance == agrees && slices.ContainsFunc(g.initial, func(m datadir.Member) bool { return m.ID == v.peer.ID }) {

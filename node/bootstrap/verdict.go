@@ -51,13 +51,13 @@ func anyOf(verdicts []verdict, s stance) bool {
 }
 
 // HasTwin reports whether the node at urls has this node's token and a cluster other than the given one.
-func (g *Guard) HasTwin(ctx context.Context, urls []string, cluster uint64) bool {
+func (g *Checker) HasTwin(ctx context.Context, urls []string, cluster uint64) bool {
 	found, err := g.probe(ctx, urls, cluster)
 	return err == nil && found.OtherCluster
 }
 
 // probe is peer.Probe with each join secret, until one fits.
-func (g *Guard) probe(ctx context.Context, urls []string, cluster uint64) (found peer.Probed, err error) {
+func (g *Checker) probe(ctx context.Context, urls []string, cluster uint64) (found peer.Probed, err error) {
 	cfg := g.mesh
 	for _, secret := range g.secrets {
 		cfg.Secret, cfg.Keys = []byte(secret), nil
@@ -70,7 +70,7 @@ func (g *Guard) probe(ctx context.Context, urls []string, cluster uint64) (found
 }
 
 // survey probes the peers concurrently. It waits for a verdict of each, unless one admits this node.
-func (g *Guard) survey(ctx context.Context) []verdict {
+func (g *Checker) survey(ctx context.Context) []verdict {
 	ctx, cancel := context.WithCancel(ctx)
 	verdicts := make([]verdict, len(g.peers))
 	var unjudged, probing sync.WaitGroup
@@ -93,7 +93,7 @@ func (g *Guard) survey(ctx context.Context) []verdict {
 
 // refresh probes a peer again until it admits this node or objects, or ctx ends. It returns the latest verdict.
 // A silent peer makes a round long, and the other peers may start or stop meanwhile.
-func (g *Guard) refresh(ctx context.Context, v verdict) verdict {
+func (g *Checker) refresh(ctx context.Context, v verdict) verdict {
 	for v.stance != admits && v.stance != objects {
 		if !timing.Sleep(ctx, longestPause) {
 			return v
@@ -107,7 +107,7 @@ func (g *Guard) refresh(ctx context.Context, v verdict) verdict {
 }
 
 // judge returns the verdict of one peer.
-func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
+func (g *Checker) judge(ctx context.Context, m datadir.Member) verdict {
 	const (
 		foreign = "belongs to another cluster with the same token; "
 		// A peer without a cluster ID may be new, or may not have replayed its log yet.
@@ -157,7 +157,7 @@ func (g *Guard) judge(ctx context.Context, m datadir.Member) verdict {
 }
 
 // objection returns the error for a peer of another cluster. The instructions for joining follow the reason.
-func (g *Guard) objection(m datadir.Member, reason string) error {
+func (g *Checker) objection(m datadir.Member, reason string) error {
 	directory := ""
 	if g.restored {
 		directory = "an empty data directory, "

@@ -60,7 +60,7 @@ type evidence struct {
 }
 
 // Called is peer.Config.Called. A member of a cluster that calls an empty node shows that the node has lost its data.
-func (g *Guard) Called(c peer.Caller) {
+func (g *Checker) Called(c peer.Caller) {
 	urls, trusted := c.URLs(g.secrets)
 	e := &g.evidence
 	e.mu.Lock()
@@ -86,12 +86,12 @@ func (g *Guard) Called(c peer.Caller) {
 }
 
 // lists reports whether a listed peer has one of the URLs.
-func (g *Guard) lists(urls ...string) bool {
+func (g *Checker) lists(urls ...string) bool {
 	return slices.ContainsFunc(g.peers, func(m datadir.Member) bool { return config.ShareURL(m.PeerURLs, urls) })
 }
 
 // Emptiness returns why the node does not count as empty for a restore, or "", and how often members have called it.
-func (g *Guard) Emptiness() (obstacle string, calls uint64) {
+func (g *Checker) Emptiness() (obstacle string, calls uint64) {
 	e := &g.evidence
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -105,7 +105,7 @@ func (g *Guard) Emptiness() (obstacle string, calls uint64) {
 }
 
 // veto returns why this node lets no empty cluster be created, or "".
-func (g *Guard) veto() string {
+func (g *Checker) veto() string {
 	e := &g.evidence
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -126,7 +126,7 @@ func (g *Guard) veto() string {
 }
 
 // remember stores the evidence, with the highest clock bound of the peers that would form the same cluster.
-func (g *Guard) remember(verdicts ...verdict) error {
+func (g *Checker) remember(verdicts ...verdict) error {
 	e := &g.evidence
 	e.mu.Lock()
 	for _, v := range verdicts {
@@ -140,7 +140,7 @@ func (g *Guard) remember(verdicts ...verdict) error {
 }
 
 // pass ends the node's veto, after it has stored what the node needs to start as an initial member.
-func (g *Guard) pass(verdicts []verdict) error {
+func (g *Checker) pass(verdicts []verdict) error {
 	if err := g.remember(verdicts...); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (g *Guard) pass(verdicts []verdict) error {
 }
 
 // watchBackups lists the destination until it finds a backup or stop is called.
-func (g *Guard) watchBackups(ctx context.Context) (stop func()) {
+func (g *Checker) watchBackups(ctx context.Context) (stop func()) {
 	if g.backups == nil || g.restored {
 		return func() {}
 	}
@@ -177,7 +177,7 @@ func (g *Guard) watchBackups(ctx context.Context) (stop func()) {
 	}
 }
 
-func (g *Guard) noteBackups(found Backups, err error) {
+func (g *Checker) noteBackups(found Backups, err error) {
 	remedy := "; to create an empty cluster without authentication all the same, " + allowEmpty
 	missing := errors.Is(err, fs.ErrNotExist)
 	if g.autoRestore && !missing {

@@ -31,7 +31,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 	if j.Repair != nil {
 		action, j.Name = "MemberRepair", j.Repair.Name
 	}
-	if j.Name == "" && !j.Repair.IsInquiry() || len(j.Name) > system.MaxEntryName || j.Instance == "" || len(j.PeerURLs) == 0 {
+	if j.Name == "" && !j.Repair.IsInquiry() || len(j.Name) > system.MaxEntryName || j.DataDirID == "" || len(j.PeerURLs) == 0 {
 		return nil, errBadEntry
 	}
 	err := s.judged(ctx, func(state *system.State) error {
@@ -39,17 +39,17 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 		switch {
 		case j.Repair != nil && j.Repair.Cluster != 0 && j.Repair.Cluster != state.Cluster.ID:
 			return errOtherCluster
-		case j.Repair.IsInquiry() && (m.Leaving || m.Instance != j.Instance):
+		case j.Repair.IsInquiry() && (m.Leaving || m.DataDirID != j.DataDirID):
 			return errNoRepair
 		case !known || m.Leaving:
-		case m.Instance == j.Instance:
+		case m.DataDirID == j.DataDirID:
 			return nil
-		case m.Instance == "" && m.Started(): // only an initial member has its name before its directory
+		case m.DataDirID == "" && m.Started(): // only an initial member has its name before its directory
 			if s.member.c.Identity().Salt == "" { // in a restored cluster, an empty node lacks the initial state
 				return system.ErrFirstMember
 			}
-		case m.Instance == "":
-			return s.JoinMember(ctx, m.PeerURLs, j.Instance, j.Version)
+		case m.DataDirID == "":
+			return s.JoinMember(ctx, m.PeerURLs, j.DataDirID, j.Version)
 		}
 		old, err := s.checkEntry(ctx, state, j)
 		if err == nil && j.Repair != nil {
@@ -58,7 +58,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 		if err != nil {
 			return err
 		}
-		n := system.NodeRecord{Name: j.Name, PeerURLs: j.PeerURLs, Instance: j.Instance, Version: j.Version}
+		n := system.NodeRecord{Name: j.Name, PeerURLs: j.PeerURLs, DataDirID: j.DataDirID, Version: j.Version}
 		details := []slog.Attr{slog.String("remote", j.Remote), slog.Any("peer_urls", j.PeerURLs)}
 		if old != 0 {
 			details = append(details, slog.String("replaces", fmt.Sprintf("%x", old)))
@@ -109,7 +109,7 @@ func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joi
 	if s.member.silence.of(old) < s.member.replaceAfter() {
 		return 0, errNotSilent
 	}
-	if err = s.rules(ctx, state).checkQuorums(old); err != nil && state.Nodes[old].Instance == "" && s.member.c.Identity().Salt != "" {
+	if err = s.rules(ctx, state).checkQuorums(old); err != nil && state.Nodes[old].DataDirID == "" && s.member.c.Identity().Salt != "" {
 		err = fmt.Errorf("%w; if they are empty, too few nodes were restored: restore all of them", err)
 	}
 	return old, err

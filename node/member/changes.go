@@ -67,7 +67,7 @@ func (s Service) UpdateMember(ctx context.Context, id uint64, peerURLs []string)
 		if urlTaken(state, id, peerURLs) {
 			return system.ErrPeerURLExists
 		}
-		return s.UpdateJudgedMember(ctx, id, peerURLs, state.Cluster.Members)
+		return s.UpdateValidatedMember(ctx, id, peerURLs, state.Cluster.Members)
 	})
 }
 

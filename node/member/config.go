@@ -66,8 +66,8 @@ type Config struct {
 	PreferredLeaders string
 	// Backups is the destination that the check for a rollback examines, or nil for a node without one.
 	Backups store.Store
-	// WideWrites allows cross-shard transactions.
-	WideWrites bool
+	// CrossShardWrites allows cross-shard transactions.
+	CrossShardWrites bool
 	// HoldVersion is system.Config.HoldVersion.
 	HoldVersion bool
 

@@ -61,5 +61,5 @@ func (m *Member) awaitEarly(ctx context.Context, serve func() error) error {
 // must not take part in the data shards before the others have judged it.
 func (m *Member) joined(state *system.State) bool {
 	id := m.c.Identity()
-	return state.Cluster.ID != 0 && state.Nodes[id.NodeID].Instance == id.Instance
+	return state.Cluster.ID != 0 && state.Nodes[id.NodeID].DataDirID == id.DataDirID
 }

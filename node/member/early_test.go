@@ -11,7 +11,7 @@ import (
 // have judged it: one that lost its directory may not take part in the shards' logs again.
 func TestEarlyIsForMembers(t *testing.T) {
 	const self = 7
-	m := &Member{c: Config{Identity: func() datadir.Identity { return datadir.Identity{NodeID: self, Instance: "own"} }}}
+	m := &Member{c: Config{Identity: func() datadir.Identity { return datadir.Identity{NodeID: self, DataDirID: "own"} }}}
 	for _, test := range []struct {
 		name     string
 		cluster  uint64
@@ -23,7 +23,7 @@ func TestEarlyIsForMembers(t *testing.T) {
 		{"another directory", 1, "another", false},
 		{"a member", 1, "own", true},
 	} {
-		state := &system.State{Nodes: map[uint64]system.NodeRecord{self: {ID: self, Instance: test.instance}}}
+		state := &system.State{Nodes: map[uint64]system.NodeRecord{self: {ID: self, DataDirID: test.instance}}}
 		state.Cluster.ID = test.cluster
 		if got := m.joined(state); got != test.want {
 			t.Errorf("%s: %v", test.name, got)

@@ -7,8 +7,8 @@ import (
 )
 
 func TestLateMemberAdmitsOnlyItsOwnCluster(t *testing.T) {
-	late := localNode{ID: 3, Instance: "own", First: []uint64{1, 2, 3}}
-	empty, announced := new(system.State), &system.State{Nodes: map[uint64]system.NodeRecord{3: {ID: 3, Instance: "own"}}}
+	late := localNode{ID: 3, DataDirID: "own", First: []uint64{1, 2, 3}}
+	empty, announced := new(system.State), &system.State{Nodes: map[uint64]system.NodeRecord{3: {ID: 3, DataDirID: "own"}}}
 	for name, tc := range map[string]struct {
 		state *system.State
 		claim peerClaim

@@ -53,7 +53,7 @@ type Member struct {
 	Tenants  *tenant.Enforcer
 	Usage    *usage.Service
 	Quota    *compactor.Quota
-	Rollback *rollback.Guard
+	Rollback *rollback.Detector
 	Keyspace *keyspace.Keyspace
 	Locks    *lock.Service
 	// Board holds the reports of all nodes.

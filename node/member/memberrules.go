@@ -171,7 +171,7 @@ func (r *memberRules) checkQuorums(id uint64) error {
 		if r.state.Placement.Factor == 0 || r.state.ReplicaOf(shardID, id) == 0 {
 			continue
 		}
-		holders := r.state.Holders(shardID)
+		holders := r.state.StoringNodes(shardID)
 		reached := slices.DeleteFunc(slices.Clone(holders), func(node uint64) bool { return !r.reached(node, false) })
 		if len(reached) < majority(len(holders)) {
 			return fmt.Errorf("%w: shard %d has no quorum, with %d of %d replicas reachable; start its nodes first",

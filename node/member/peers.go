@@ -9,8 +9,8 @@ import (
 
 // localNode is what a node knows about itself from its data directory.
 type localNode struct {
-	ID       uint64
-	Instance string
+	ID        uint64
+	DataDirID string
 	// First are the cluster's first nodes, or if Joined the members when this node joined.
 	First  []uint64
 	Joined bool
@@ -18,8 +18,8 @@ type localNode struct {
 
 // peerClaim is what another node says when it connects.
 type peerClaim struct {
-	ID       uint64
-	Instance string
+	ID        uint64
+	DataDirID string
 	// Members counts the membership changes that it knows.
 	Members uint64
 	// Other is the data directory ID that it has on record for the node that it connects to.
@@ -35,12 +35,12 @@ type peerClaim struct {
 // It may have been removed since; Raft's terms and logs judge what it says.
 // Nobody knows the directory ID of an initial member that starts late, so the cluster ID takes its place.
 func (n *localNode) admit(state *system.State, p peerClaim) (newer bool, err error) {
-	err = state.Admits(p.ID, p.Instance)
+	err = state.Admits(p.ID, p.DataDirID)
 	if !errors.Is(err, system.ErrNotMember) {
 		return false, err
 	}
-	knowsDirectory := p.Other != "" && p.Other == n.Instance
-	unannounced := !n.Joined && p.Other == "" && state.Nodes[n.ID].Instance == ""
+	knowsDirectory := p.Other != "" && p.Other == n.DataDirID
+	unannounced := !n.Joined && p.Other == "" && state.Nodes[n.ID].DataDirID == ""
 	if p.Members > state.Cluster.Members && (knowsDirectory || unannounced && p.SameCluster) {
 		return true, nil
 	}

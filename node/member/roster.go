@@ -32,8 +32,8 @@ type Roster struct {
 	first []datadir.Member
 	// system is the system shard's state on this node.
 	system *system.Machine
-	// instance is that of this node's directory.
-	instance string
+	// dataDirID is that of this node's directory.
+	dataDirID string
 	// zone is this node's failure domain.
 	zone string
 	// foundingVersion is peer.Membership.FoundingVersion.
@@ -60,7 +60,7 @@ func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 		first = []datadir.Member{alone}
 	}
 	return &Roster{
-		self: id.NodeID, instance: id.Instance, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
+		self: id.NodeID, dataDirID: id.DataDirID, replica: ReplicaIn(id), joined: id.Replica != 0, first: first,
 		newer: make(map[uint64]peer.Hello), refusals: make(map[uint64]bool), met: make(map[uint64]peer.Hello),
 	}
 }
@@ -142,7 +142,7 @@ func (r *Roster) Started() []uint64 {
 	state := r.system.State()
 	return slices.DeleteFunc(r.nodesOf(state), func(id uint64) bool {
 		n, ok := state.Nodes[id]
-		return ok && n.Instance == ""
+		return ok && n.DataDirID == ""
 	})
 }
 
@@ -222,7 +222,7 @@ func (r *Roster) URLs(node uint64) []string {
 func (r *Roster) Says(other uint64) peer.Membership {
 	state := r.system.State()
 	return peer.Membership{
-		Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Zone: r.zone, Other: state.Nodes[other].Instance,
+		Version: state.Cluster.Members, URLs: state.Nodes[r.self].PeerURLs, Zone: r.zone, PeerDataDirID: state.Nodes[other].DataDirID,
 		FoundingVersion: r.foundingVersion,
 	}
 }
@@ -230,16 +230,16 @@ func (r *Roster) Says(other uint64) peer.Membership {
 // Admit judges another node. A node that was announced with another data directory is
 // turned away for good: it may have voted, and does not know it any more. So is one that was removed.
 func (r *Roster) Admit(h peer.Hello) error {
-	self := localNode{ID: r.self, Instance: r.instance, Joined: r.joined}
+	self := localNode{ID: r.self, DataDirID: r.dataDirID, Joined: r.joined}
 	for _, m := range r.first {
 		self.First = append(self.First, m.ID)
 	}
-	claim := peerClaim{ID: h.Node, Instance: h.Instance, Members: h.Version, Other: h.Other, SameCluster: r.metCluster(h.Cluster)}
+	claim := peerClaim{ID: h.Node, DataDirID: h.DataDirID, Members: h.Version, Other: h.PeerDataDirID, SameCluster: r.metCluster(h.Cluster)}
 	newer, err := self.admit(r.system.State(), claim)
 	switch {
 	case errors.Is(err, system.ErrRemoved):
 		return peer.ErrRemoved
-	case errors.Is(err, system.ErrInstance):
+	case errors.Is(err, system.ErrOtherDataDir):
 		return fmt.Errorf("%w: %s", peer.ErrBarred, OtherDirectory)
 	case err != nil:
 		return fmt.Errorf("node %x is not a member of the cluster; start a newly added member with an empty directory and --initial-cluster-state=existing", h.Node)
@@ -257,11 +257,11 @@ func (r *Roster) Admit(h peer.Hello) error {
 
 // credential is relay.Config.Credential under a state.
 func (r *Roster) credential(state *system.State, node uint64) uint64 {
-	other := state.Nodes[node].Instance
+	other := state.Nodes[node].DataDirID
 	if other == "" {
 		return 0
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%x %s %s", state.Cluster.ID, min(r.instance, other), max(r.instance, other)))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%x %s %s", state.Cluster.ID, min(r.dataDirID, other), max(r.dataDirID, other)))
 	return binary.BigEndian.Uint64(sum[:])
 }
 

@@ -7,8 +7,8 @@ import (
 )
 
 func TestCredentialNeedsBothDirectories(t *testing.T) {
-	state := &system.State{Nodes: map[uint64]system.NodeRecord{1: {Instance: "a"}, 2: {Instance: "b"}}}
-	one, two, wiped := &Roster{instance: "a"}, &Roster{instance: "b"}, &Roster{instance: "c"}
+	state := &system.State{Nodes: map[uint64]system.NodeRecord{1: {DataDirID: "a"}, 2: {DataDirID: "b"}}}
+	one, two, wiped := &Roster{dataDirID: "a"}, &Roster{dataDirID: "b"}, &Roster{dataDirID: "c"}
 	want := one.credential(state, 2)
 	if want == 0 || two.credential(state, 1) != want {
 		t.Error("two members disagree")

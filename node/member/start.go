@@ -117,7 +117,7 @@ func (m *Member) StartRouter() {
 		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
 		PeerHolders: remote.Holders{Mesh: m.Network},
 		Reports:     &m.Board, Election: m.c.Election, Suspect: m.SingledOut,
-		WideWrites: m.c.WideWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
+		CrossShardWrites: m.c.CrossShardWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
 	})
 	m.life.Go(m.Router.KeepResolved)
@@ -139,7 +139,7 @@ func (m *Member) Run(ctx context.Context) error {
 	if err := m.awaitShapes(ctx); err != nil {
 		return err
 	}
-	s := &sweeping{compacted: m.Cluster.Compacted, sweep: hooked(m.c.Hooks.Sweep, m.Router.SweepTo), log: m.log}
+	s := &sweeping{compacted: m.Cluster.Compacted, sweep: hooked(m.c.Hooks.Sweep, m.Router.CompactTo), log: m.log}
 	m.life.Go(s.run)
 	return nil
 }
@@ -166,7 +166,7 @@ func (m *Member) join(ctx context.Context) error {
 			return nil
 		case errors.Is(err, system.ErrSplits):
 			return fmt.Errorf("%w; use the original --initial-splits or omit the flag", err)
-		case errors.Is(err, system.ErrInstance):
+		case errors.Is(err, system.ErrOtherDataDir):
 			return fmt.Errorf("%w: %s", bootstrap.ErrRefused, OtherDirectory)
 		case !errors.Is(err, raft.ErrTimeout):
 			return err
@@ -186,7 +186,7 @@ func (m *Member) record() system.NodeRecord {
 	id := m.c.Identity()
 	return system.NodeRecord{
 		ID: id.NodeID, Name: m.c.Name, PeerURLs: m.Roster.URLs(id.NodeID),
-		ClientURLs: m.c.ClientURLs, Instance: id.Instance, Migrated: id.Migrated, Zone: m.c.Zone,
+		ClientURLs: m.c.ClientURLs, DataDirID: id.DataDirID, Migrated: id.Migrated, Zone: m.c.Zone,
 	}
 }
 

@@ -39,7 +39,7 @@ func (m *Member) startUsage() {
 func (m *Member) shardsToScan() (shards []usage.Shard) {
 	state := m.Cluster.State()
 	for _, r := range state.Map.Ranges() {
-		nodes := state.Holders(r.Shard)
+		nodes := state.StoringNodes(r.Shard)
 		report, _ := m.Board.Shard(r.Shard)
 		if i := slices.Index(nodes, report.Node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]

@@ -46,10 +46,10 @@ func (m *Metrics) followShards(cluster *system.Cluster, local *placement.Replica
 	counted := func(value func(mvcc.Stats) int64) func() float64 {
 		return func() float64 { return float64(value(local.Counters())) }
 	}
-	unsettled := func(add func(sum float64, u shard.Unsettled) float64) func() float64 {
+	unsettled := func(add func(sum float64, u shard.Unresolved) float64) func() float64 {
 		return func() (sum float64) {
 			for _, d := range local.Serving() {
-				sum = add(sum, d.Unsettled())
+				sum = add(sum, d.Unresolved())
 			}
 			return sum
 		}
@@ -73,11 +73,11 @@ func (m *Metrics) followShards(cluster *system.Cluster, local *placement.Replica
 		ownGauge("cluster_version", "The highest data format version that every node supports.",
 			func() float64 { return float64(cluster.State().Cluster.Version) }),
 		ownGauge("transactions_holding", "Cross-shard transactions that hold key locks, counted once per shard.",
-			unsettled(func(sum float64, u shard.Unsettled) float64 { return sum + float64(u.Holds) })),
+			unsettled(func(sum float64, u shard.Unresolved) float64 { return sum + float64(u.KeyLocks) })),
 		ownGauge("transactions_holding_oldest_seconds", "Age in seconds of the oldest cross-shard key lock on this node.",
-			unsettled(func(sum float64, u shard.Unsettled) float64 { return max(sum, u.Oldest.Seconds()) })),
+			unsettled(func(sum float64, u shard.Unresolved) float64 { return max(sum, u.Oldest.Seconds()) })),
 		ownGauge("transactions_unfinished", "Committed cross-shard transactions that some participant may not have applied yet.",
-			unsettled(func(sum float64, u shard.Unsettled) float64 { return sum + float64(u.Unfinished) })),
+			unsettled(func(sum float64, u shard.Unresolved) float64 { return sum + float64(u.Unfinished) })),
 		counter("mvcc_put_total", "Puts, including those in transactions.",
 			counted(func(s mvcc.Stats) int64 { return s.Puts })),
 		counter("mvcc_delete_total", "Deletes, including those in transactions.",

@@ -56,7 +56,7 @@ func stateOf(names string) *system.State {
 	members, excluded, _ := strings.Cut(names, "-")
 	s := &system.State{Nodes: make(map[uint64]system.NodeRecord), Cluster: system.ClusterRecord{Version: system.Version, Excluded: strings.Split(excluded, "")}}
 	for _, m := range listOf(members) {
-		s.Nodes[m.ID] = system.NodeRecord{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, Instance: m.Name}
+		s.Nodes[m.ID] = system.NodeRecord{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, DataDirID: m.Name}
 	}
 	return s
 }

@@ -90,7 +90,7 @@ func (a *Agent) status() (s Status, claimed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return Status{
-		Directory: a.c.Identity.Instance, List: a.c.List, Obstacle: obstacle, Epoch: fmt.Sprintf("%s/%d", a.process, calls),
+		Directory: a.c.Identity.DataDirID, List: a.c.List, Obstacle: obstacle, Epoch: fmt.Sprintf("%s/%d", a.process, calls),
 		Newest: a.newest, NoBackup: a.noBackup, Grace: a.c.Grace, Plan: PlanOf(a.c.Identity),
 	}, a.claimed
 }
@@ -204,7 +204,7 @@ type run struct {
 // step runs a round and acts on it.
 func (r *run) step(ctx context.Context) (id datadir.Identity, done bool, err error) {
 	now := r.survey(ctx)
-	if plan := now.planFor(r.c.Identity.Instance); plan != nil {
+	if plan := now.planFor(r.c.Identity.DataDirID); plan != nil {
 		r.claim(true)
 		id, err = r.from.Download(ctx, plan)
 		return id, true, err

@@ -122,8 +122,8 @@ func (n *node) Download(ctx context.Context, p *Plan) (id datadir.Identity, err 
 func (n *node) wipe() {
 	n.stop()
 	n.locked(func() {
-		n.id.Instance, n.id.Salt, n.obstacle = fmt.Sprint("directory", len(n.created)), "", ""
-		n.created[n.id.Instance] = time.Now()
+		n.id.DataDirID, n.id.Salt, n.obstacle = fmt.Sprint("directory", len(n.created)), "", ""
+		n.created[n.id.DataDirID] = time.Now()
 	})
 	n.restart()
 }
@@ -161,8 +161,8 @@ func (n *node) restart() {
 }
 
 func (n *node) commit(id datadir.Identity) {
-	if !PlanOf(id).Names(n.id.Instance) {
-		n.t.Errorf("%s follows %q", n.id.Instance, id.Salt)
+	if !PlanOf(id).Names(n.id.DataDirID) {
+		n.t.Errorf("%s follows %q", n.id.DataDirID, id.Salt)
 	}
 	for _, directory := range PlanOf(id).Directories {
 		if age := time.Since(n.created[directory]); age < grace {
@@ -253,7 +253,7 @@ func TestRandomRestores(t *testing.T) {
 				named := 0
 				f.locked(func() {
 					for _, n := range f.nodes {
-						if slices.ContainsFunc(f.nodes[:], func(other node) bool { return PlanOf(other.id).Names(n.id.Instance) }) {
+						if slices.ContainsFunc(f.nodes[:], func(other node) bool { return PlanOf(other.id).Names(n.id.DataDirID) }) {
 							named++
 						}
 					}

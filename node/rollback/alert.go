@@ -10,7 +10,7 @@ import (
 )
 
 // Detected reports whether the destination has backups of a history that a rollback has abandoned.
-func (g *Guard) Detected() bool { return g.detected.Load() }
+func (g *Detector) Detected() bool { return g.detected.Load() }
 
 // abandoned is what a node has learned about the backups of an abandoned history.
 type abandoned struct {
@@ -21,7 +21,7 @@ type abandoned struct {
 }
 
 // watchAbandoned lists the destination after each rollback, until the backups of the abandoned history are gone.
-func (g *Guard) watchAbandoned(ctx context.Context) {
+func (g *Detector) watchAbandoned(ctx context.Context) {
 	var known abandoned
 	for ctx.Err() == nil {
 		state, changed := g.c.Cluster.Changes()
@@ -38,7 +38,7 @@ func (g *Guard) watchAbandoned(ctx context.Context) {
 }
 
 // updateAlert sets Detected from one listing, unless the backups that the last rollback abandoned are known to be gone.
-func (g *Guard) updateAlert(ctx context.Context, cluster system.ClusterRecord, known *abandoned) {
+func (g *Detector) updateAlert(ctx context.Context, cluster system.ClusterRecord, known *abandoned) {
 	r := cluster.Rollback
 	if r == known.gone {
 		return

@@ -48,13 +48,13 @@ type Config struct {
 	Confirm func(context.Context) error
 	// Revision returns the cluster's revision. It must be linearizable, or a lagging node would record a rollback.
 	Revision func(context.Context) (int64, error)
-	// PeerChecked reports whether Guard.Checked holds on another member.
+	// PeerChecked reports whether Detector.Checked holds on another member.
 	PeerChecked func(context.Context) bool
 	Log         *slog.Logger
 }
 
-// Guard is one node's check. It is safe for concurrent use.
-type Guard struct {
+// Detector is one node's check. It is safe for concurrent use.
+type Detector struct {
 	c       Config
 	started time.Time
 	// admit closes admitted.
@@ -77,8 +77,8 @@ type Guard struct {
 }
 
 // New returns a guard, which the caller must run.
-func New(c Config) *Guard {
-	g := &Guard{c: c, started: time.Now(), admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
+func New(c Config) *Detector {
+	g := &Detector{c: c, started: time.Now(), admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
 	g.admit = sync.OnceFunc(func() { close(g.admitted) })
 	if c.New {
 		g.admit()
@@ -87,13 +87,13 @@ func New(c Config) *Guard {
 }
 
 // Admitted is closed when the node may create keys.
-func (g *Guard) Admitted() <-chan struct{} { return g.admitted }
+func (g *Detector) Admitted() <-chan struct{} { return g.admitted }
 
 // Checked reports whether the node or a peer has ruled a rollback out or recorded it.
-func (g *Guard) Checked() bool { return g.checked.Load() }
+func (g *Detector) Checked() bool { return g.checked.Load() }
 
 // Run repeats Check until it has a result, and keeps Detected current until ctx ends.
-func (g *Guard) Run(ctx context.Context) {
+func (g *Detector) Run(ctx context.Context) {
 	if g.readStart(ctx) != nil {
 		return
 	}
@@ -122,14 +122,14 @@ func (g *Guard) Run(ctx context.Context) {
 	g.watchAbandoned(ctx)
 }
 
-func (g *Guard) admitIfOverdue() {
+func (g *Detector) admitIfOverdue() {
 	if g.overdue.Load() && !g.suspected.Load() {
 		g.admit()
 	}
 }
 
 // readStart waits for a quorum and sets start, unless that is set.
-func (g *Guard) readStart(ctx context.Context) error {
+func (g *Detector) readStart(ctx context.Context) error {
 	if g.start.Load() != 0 {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (g *Guard) readStart(ctx context.Context) error {
 }
 
 // Check makes one attempt, unless the node has a result. It must succeed before a backup, which would hide a rollback.
-func (g *Guard) Check(ctx context.Context) error {
+func (g *Detector) Check(ctx context.Context) error {
 	select {
 	case g.turn <- struct{}{}:
 		defer func() { <-g.turn }()
@@ -169,7 +169,7 @@ func (g *Guard) Check(ctx context.Context) error {
 }
 
 // investigate lists the destination, and acts on what the backups say.
-func (g *Guard) investigate(ctx context.Context) error {
+func (g *Detector) investigate(ctx context.Context) error {
 	backups, err := list(ctx, g.c.Store)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -206,7 +206,7 @@ func (g *Guard) investigate(ctx context.Context) error {
 }
 
 // relevant removes the other clusters that cannot be successors, whatever their revisions.
-func (g *Guard) relevant(backups catalog, uptime time.Duration) catalog {
+func (g *Detector) relevant(backups catalog, uptime time.Duration) catalog {
 	self := g.cluster()
 	// An operator may have moved the backups of a restored cluster away.
 	replaceable := len(backups[self.ID]) > 0 || self.FirstRevision > 0 && !g.c.New
@@ -218,13 +218,13 @@ func (g *Guard) relevant(backups catalog, uptime time.Duration) catalog {
 	return backups
 }
 
-func (g *Guard) finish() {
+func (g *Detector) finish() {
 	g.checked.Store(true)
 	g.finished.Store(true)
 	g.admit()
 }
 
-func (g *Guard) cluster() system.ClusterRecord {
+func (g *Detector) cluster() system.ClusterRecord {
 	state, _ := g.c.Cluster.Changes()
 	return state.Cluster
 }
@@ -240,7 +240,7 @@ func persist(ctx context.Context, step func() error) error {
 }
 
 // revision waits for the cluster's revision.
-func (g *Guard) revision(ctx context.Context) (revision int64, err error) {
+func (g *Detector) revision(ctx context.Context) (revision int64, err error) {
 	err = persist(ctx, func() (err error) {
 		revision, err = g.c.Revision(ctx)
 		return err
@@ -249,7 +249,7 @@ func (g *Guard) revision(ctx context.Context) (revision int64, err error) {
 }
 
 // examine compares listed backups with the cluster's revision.
-func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
+func (g *Detector) examine(ctx context.Context, backups catalog) (finding, error) {
 	if len(backups) == 0 {
 		return finding{}, nil
 	}
@@ -266,7 +266,7 @@ func (g *Guard) examine(ctx context.Context, backups catalog) (finding, error) {
 }
 
 // report raises the alert for a rollback, and logs it.
-func (g *Guard) report(f finding) {
+func (g *Detector) report(f finding) {
 	g.detected.Store(true)
 	if f.successor == 0 {
 		g.c.Log.Error("this cluster has lost writes that its backups have, as after a return to a disk snapshot; raising the revision; see docs/operate/disasters.md",
@@ -278,7 +278,7 @@ func (g *Guard) report(f finding) {
 }
 
 // resolve records a rollback, which raises the revision above the finding's, and finishes the check.
-func (g *Guard) resolve(ctx context.Context, f finding) error {
+func (g *Detector) resolve(ctx context.Context, f finding) error {
 	g.suspected.Store(true)
 	err := persist(ctx, func() error {
 		rev, _ := restore.FirstRevision(time.Now(), max(f.revision, f.current))
@@ -295,14 +295,14 @@ func (g *Guard) resolve(ctx context.Context, f finding) error {
 }
 
 // awaitRisen waits until the last rollback, which any node may have recorded, has taken effect.
-func (g *Guard) awaitRisen(ctx context.Context) error {
+func (g *Detector) awaitRisen(ctx context.Context) error {
 	return persist(ctx, func() error { return g.confirmRisen(ctx) })
 }
 
 var errBehind = errors.New("the data shard has not reached the rollback revision")
 
 // confirmRisen is one attempt of awaitRisen.
-func (g *Guard) confirmRisen(ctx context.Context) error {
+func (g *Detector) confirmRisen(ctx context.Context) error {
 	if err := g.c.Confirm(ctx); err != nil || g.cluster().Rollback.Revision == 0 {
 		return err
 	}

@@ -31,7 +31,7 @@ type taken struct {
 // world is a guard's destination and cluster.
 type world struct {
 	store.Store
-	*Guard
+	*Detector
 	hangs, peer, noQuorum, emptied, getFails atomic.Bool
 	// written is how far the cluster's revision is above current.
 	written atomic.Int64
@@ -117,7 +117,7 @@ func run(t *testing.T, backups []taken, test func(*testing.T, *world)) {
 		for _, b := range backups {
 			w.add(t, b, member)
 		}
-		w.Guard = New(Config{
+		w.Detector = New(Config{
 			Store: w, Cluster: w, Member: member, Log: slog.New(slog.DiscardHandler),
 			Confirm: func(context.Context) error { return nil },
 			Revision: func(context.Context) (int64, error) {

@@ -19,9 +19,9 @@ var errAdmitted = errors.New("the cluster has admitted this node")
 // discover returns nil if the node is to start as an initial member, and errAdmitted if it has joined a cluster.
 func (s *Startup) discover(ctx context.Context) error {
 	c, id := s.c.Flags, s.dir.Identity()
-	ask := s.newJoiner(id.JoinInstance(), s.peerTLS)
+	ask := s.newJoiner(id.JoiningDataDirID(), s.peerTLS)
 	ask.Request.Name = c.Name
-	admitted, err := s.guard.Discover(ctx, identity.ListedPeers(c), s.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
+	admitted, err := s.checker.Discover(ctx, identity.ListedPeers(c), s.member.Roster.State().Cluster.ID, func(ctx context.Context, m datadir.Member) (datadir.Identity, error) {
 		id, err := s.askToJoin(ctx, ask, m)
 		if errors.Is(err, system.ErrFirstMember) {
 			err = bootstrap.ErrInitial

@@ -21,8 +21,8 @@ import (
 	"github.com/latchkey-db/latchkey/node/metrics"
 )
 
-// newGuard returns the guard against a second cluster. mesh is the configuration of the node's mesh.
-func (s *Startup) newGuard(mesh peer.Config) *bootstrap.Guard {
+// newChecker returns the guard against a second cluster. mesh is the configuration of the node's mesh.
+func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
 	c, id := s.c.Flags, s.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
 	// A restart need not pass the token, so the default counts only if the directory has it too.
@@ -81,7 +81,7 @@ func (s *Startup) WatchForTwins(ctx context.Context) {
 				continue
 			}
 			probing.Go(func() {
-				if s.guard.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
+				if s.checker.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
 					s.c.Log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
 						"stop one of the clusters (see docs/operate/troubleshooting.md)",
 						slog.String("member", s.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))

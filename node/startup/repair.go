@@ -119,7 +119,7 @@ func (s *Startup) newRepairRequest(secure ports.PeerTLS) *repair.Request {
 		Repairs: s.repairs, Name: c.Name, Peers: identity.ListedPeers(c), Log: s.c.Log,
 		Join: func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error) {
 			ask := *common
-			ask.Request.Instance, ask.Request.Repair = instance, r
+			ask.Request.DataDirID, ask.Request.Repair = instance, r
 			id, err := s.askToJoin(ctx, &ask, to)
 			id.LogShards = cmp.Or(uint64(c.LogShards), id.LogShards)
 			return id, err

@@ -32,7 +32,7 @@ func (s *Startup) WatchRepairs() error {
 			sometimes.Do(func() { s.c.Log.Warn("a repair is waiting", slog.String("reason", last)) })
 		}
 	})
-	return s.repairs.SetOwner(datadir.Owner{Instance: s.dir.Identity().Instance, Cluster: s.member.Cluster.ClusterID(), Member: s.member.Cluster.MemberID()})
+	return s.repairs.SetOwner(datadir.Owner{DataDirID: s.dir.Identity().DataDirID, Cluster: s.member.Cluster.ClusterID(), Member: s.member.Cluster.MemberID()})
 }
 
 // finishRepairs deletes the damaged data of the members that this node has replaced.

@@ -24,12 +24,12 @@ var errRestored = errors.New("this node starts again with a restored backup")
 // newRestoration returns the node's agent for restores.
 func (s *Startup) newRestoration() *restoration.Agent {
 	id, aside := s.dir.Identity(), s.dir.HasAside()
-	ask := s.newJoiner(id.Instance, s.peerTLS)
+	ask := s.newJoiner(id.DataDirID, s.peerTLS)
 	return restoration.New(restoration.Config{
-		Identity: id, List: s.guard.List(), Name: s.c.Flags.Name, Peers: s.guard.Peers(), Log: s.c.Log,
-		Grace: max(s.c.Flags.Backup.RestoreGrace, s.guard.ListenTime()),
+		Identity: id, List: s.checker.List(), Name: s.c.Flags.Name, Peers: s.checker.Peers(), Log: s.c.Log,
+		Grace: max(s.c.Flags.Backup.RestoreGrace, s.checker.ListenTime()),
 		Observe: func() (string, uint64) {
-			obstacle, calls := s.guard.Emptiness()
+			obstacle, calls := s.checker.Emptiness()
 			if aside {
 				obstacle = "it has data that a repair has set aside"
 			}
@@ -86,7 +86,7 @@ func (s *Startup) discoverOrRestore(ctx context.Context) error {
 // checkRestored is the bootstrap check of a restored node whose peers may be empty. It returns errRestored if the node is to start alone.
 func (s *Startup) checkRestored(ctx context.Context) error {
 	id := s.dir.Identity()
-	alone, err := unless(ctx, s.guard.Check, func(ctx context.Context) error {
+	alone, err := unless(ctx, s.checker.Check, func(ctx context.Context) error {
 		if restoration.PlanOf(id) != nil { // an automatic restore
 			if timing.Sleep(ctx, time.Minute) {
 				s.c.Log.Warn("waiting for a majority to restore the backup; if those nodes have lost their data again, empty this node's data directory too")
@@ -103,7 +103,7 @@ func (s *Startup) checkRestored(ctx context.Context) error {
 			s.c.Log.Error("the other nodes are empty, but cannot join this one", slog.String("reason", err.Error()))
 			return err
 		}
-		timing.Sleep(ctx, s.guard.ListenTime()) // unlisted members may yet call them
+		timing.Sleep(ctx, s.checker.ListenTime()) // unlisted members may yet call them
 		return s.restoration.AwaitEmptyPeers(ctx)
 	})
 	if alone {

@@ -135,7 +135,7 @@ func PrepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 		for _, m := range identity.FirstNodes(c) {
 			nodes = append(nodes, system.NodeRecord{ID: m.ID, Name: m.Name})
 		}
-		if of.Plan.Holders, err = system.InitialHolders(nodes, len(of.Splits)+1, factor); err != nil {
+		if of.Plan.StoringNodes, err = system.InitialStoringNodes(nodes, len(of.Splits)+1, factor); err != nil {
 			return nil, nil, err
 		}
 	}

@@ -64,7 +64,7 @@ type Startup struct {
 	member      *member.Member
 	peerTLS     ports.PeerTLS
 	backups     store.Store
-	guard       *bootstrap.Guard
+	checker     *bootstrap.Checker
 	restoration *restoration.Agent
 
 	// Connect sets mesh.
@@ -82,7 +82,7 @@ func (s *Startup) OpenDir(ctx context.Context, migrate datadir.Migration) (*data
 		return nil, fmt.Errorf("initial cluster does not list node %q", c.Name)
 	}
 	open := datadir.Config{
-		FS: s.c.FS, Path: c.DataDir, LogShards: uint64(c.LogShards), KeepInstance: s.auto(),
+		FS: s.c.FS, Path: c.DataDir, LogShards: uint64(c.LogShards), KeepDataDirID: s.auto(),
 		Migrate: migrate, Former: c.EtcdDataDir, New: identity.New(c, self, ""),
 	}
 	if c.AutoRepair {
@@ -112,14 +112,14 @@ type Peering struct {
 }
 
 // Prepare returns the guard against a second cluster, which must see the mesh's calls, and peer.Config.Status.
-func (s *Startup) Prepare(p Peering) (guard *bootstrap.Guard, status func() ([]byte, error)) {
+func (s *Startup) Prepare(p Peering) (guard *bootstrap.Checker, status func() ([]byte, error)) {
 	s.member, s.peerTLS, s.backups = p.Member, p.TLS, p.Backups
-	s.guard = s.newGuard(p.Mesh)
+	s.checker = s.newChecker(p.Mesh)
 	if !s.auto() {
-		return s.guard, nil
+		return s.checker, nil
 	}
 	s.restoration = s.newRestoration()
-	return s.guard, func() ([]byte, error) { return json.Marshal(s.restoration.Status()) }
+	return s.checker, func() ([]byte, error) { return json.Marshal(s.restoration.Status()) }
 }
 
 // Connect dials the members if the node's identity is final. Otherwise Await dials them later, because a rejection
@@ -142,12 +142,12 @@ func (s *Startup) Await(ctx context.Context) error {
 	case modeRestored:
 		return s.awaitPeers(ctx, s.checkRestored)
 	case modeInitialize:
-		return s.awaitPeers(ctx, s.guard.Check)
+		return s.awaitPeers(ctx, s.checker.Check)
 	case modeResume:
 		if err := s.checkNoDuplicate(ctx); err != nil {
 			return err
 		}
-		return s.awaitPeers(ctx, s.guard.Check)
+		return s.awaitPeers(ctx, s.checker.Check)
 	case modeRepair, modeJoin: // OpenDir completes these
 	}
 	return fmt.Errorf("cannot start: the data directory was opened without its %s", m)

@@ -162,7 +162,7 @@ func (f *Feed) nextChange() (c *holder.FeedChange, ok bool) {
 		o := &w.options
 		c.Open = append(c.Open, &holder.Watcher{
 			Id: w.feedID, Key: o.Key, RangeEnd: o.End, From: w.next, Compacted: o.Compacted,
-			PrevKv: o.PrevKV, NoPut: o.NoPut, NoDelete: o.NoDelete, Places: o.Places,
+			PrevKv: o.PrevKV, NoPut: o.NoPut, NoDelete: o.NoDelete, Places: o.SubRevisions,
 			PrevValueLimit: int64(o.PrevValueLimit),
 		})
 		size += len(o.Key) + len(o.End) + eventOverhead
@@ -185,7 +185,7 @@ func decode(frame *holder.Frame) ([]mvcc.WatchBatch, error) {
 	}
 	batches := make([]mvcc.WatchBatch, len(frame.GetBatches()))
 	for i, b := range frame.GetBatches() {
-		batches[i] = mvcc.WatchBatch{ID: b.GetWatcher(), Places: b.GetPlaces(), Rev: b.GetRevision(), CompactRev: b.GetCompactRevision()}
+		batches[i] = mvcc.WatchBatch{ID: b.GetWatcher(), SubRevisions: b.GetPlaces(), Rev: b.GetRevision(), CompactRev: b.GetCompactRevision()}
 		for _, index := range b.GetEvents() {
 			if int(index) >= len(events) {
 				return nil, errBadFrame

@@ -274,7 +274,7 @@ func TestLockedKeyHoldsBackOnlyItsWatcher(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		locked, free := r.watch("a"), r.watch("b")
 		r.write(func(w *mvcc.Writer) error {
-			w.Hold("txn", 2, nil, keys.NewSet(keys.Point([]byte("a"))))
+			w.LockKeys("txn", 2, nil, keys.NewSet(keys.Point([]byte("a"))))
 			return nil
 		})
 		reached := func(g *Group) bool {

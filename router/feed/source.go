@@ -84,7 +84,7 @@ func (s *Source) Change(c *holder.FeedChange) {
 		s.lastWatcher = w.GetId()
 		s.group.Add(w.GetId(), mvcc.WatchOptions{
 			Key: w.GetKey(), End: w.GetRangeEnd(), Resume: max(w.GetFrom(), 1), Compacted: w.GetCompacted(),
-			PrevKV: w.GetPrevKv(), NoPut: w.GetNoPut(), NoDelete: w.GetNoDelete(), Places: w.GetPlaces(),
+			PrevKV: w.GetPrevKv(), NoPut: w.GetNoPut(), NoDelete: w.GetNoDelete(), SubRevisions: w.GetPlaces(),
 			PrevValueLimit: int(w.GetPrevValueLimit()),
 		})
 	}
@@ -161,7 +161,7 @@ func (s *Source) eventsLocked() (*holder.Frame, error) {
 		if b.CompactRev != 0 {
 			s.group.Remove(b.ID)
 		}
-		batch := &holder.Batch{Watcher: b.ID, Places: b.Places, Revision: b.Rev, CompactRevision: b.CompactRev}
+		batch := &holder.Batch{Watcher: b.ID, Places: b.SubRevisions, Revision: b.Rev, CompactRevision: b.CompactRev}
 		for _, e := range b.Events {
 			index, shared := indexes[e]
 			if !shared {

@@ -27,9 +27,9 @@ type Leader interface {
 	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
 	Confirm(ctx context.Context) (index uint64, err error)
 	CommitBound(ctx context.Context) (index uint64, err error)
-	Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
+	CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
 	Raise(ctx context.Context, f shard.Fence) (index uint64, err error)
-	SweepTo(ctx context.Context, rev int64) error
+	CompactTo(ctx context.Context, rev int64) error
 }
 
 // Unbatched is embedded by a Leader that takes only single writes and renewals.
@@ -49,10 +49,10 @@ var _ Leader = (*shard.Data)(nil)
 
 // leases has the calls for the leases that a shard owns or has keys of.
 type leases interface {
-	RenewAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error)
+	Renew(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error)
 	RenewBatch(ctx context.Context, epoch shard.AuthEpoch, ids []int64) (ttls []int64, err error)
-	RenewAheadAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (shard.Ahead, error)
-	TimeToLiveAt(ctx context.Context, epoch shard.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
+	RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id int64) (shard.Ahead, error)
+	TimeToLive(ctx context.Context, epoch shard.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error)
 	AwaitEnded(ctx context.Context, id int64) error
 	Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error)
 	Drop(ctx context.Context, ended []lease.Ref) error
@@ -64,7 +64,7 @@ type transactions interface {
 	Take(ctx context.Context, g *shard.Guard, s *shard.Step) (result any, err error)
 	Finish(ctx context.Context, list []commit.Finish) error
 	Abort(ctx context.Context, id commit.ID) (commit.Outcome, error)
-	Settled(ctx context.Context, id commit.ID) (commit.Outcome, error)
+	ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error)
 }
 
 // Leaders finds the leaders of shards on other nodes.
@@ -77,9 +77,9 @@ type Leaders interface {
 	// Open asks a node whether it still coordinates a transaction; false where it does not
 	// answer.
 	Open(ctx context.Context, id commit.ID) bool
-	// Promise has a node promise all keys of shards that it leads up to rev, in one call.
+	// CloseRevision has a node promise all keys of shards that it leads up to rev, in one call.
 	// It returns, by shard, the indexes of what was promised; the rest is not, or not in time.
-	Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
+	CloseRevision(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
 }
 
 // Holders reaches the replicas on other nodes, for the shards of which this node has none.

@@ -81,9 +81,9 @@ func (l *Leaders) At(shardID uint64) (node uint64) {
 	return l.NodeOf(shardID, known.ReplicaID)
 }
 
-// Promise has a node promise all keys of shards that it leads.
-func (l *Leaders) Promise(ctx context.Context, node uint64, rev int64, shards []uint64) (map[uint64]uint64, error) {
-	request := binary.AppendVarint([]byte{methodPromises}, rev)
+// CloseRevision has a node promise all keys of shards that it leads.
+func (l *Leaders) CloseRevision(ctx context.Context, node uint64, rev int64, shards []uint64) (map[uint64]uint64, error) {
+	request := binary.AppendVarint([]byte{methodCloseRevisions}, rev)
 	request = binary.AppendUvarint(request, uint64(len(shards)))
 	for _, id := range shards {
 		request = binary.AppendUvarint(request, id)
@@ -140,9 +140,9 @@ func (l *shardCalls) Abort(ctx context.Context, id commit.ID) (commit.Outcome, e
 	return l.outcome(ctx, methodAbort, id)
 }
 
-// Settled is the leader's.
-func (l *shardCalls) Settled(ctx context.Context, id commit.ID) (commit.Outcome, error) {
-	return l.outcome(ctx, methodSettled, id)
+// ResolveTransaction is the leader's.
+func (l *shardCalls) ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+	return l.outcome(ctx, methodResolveTransaction, id)
 }
 
 // outcome asks what became of a transaction.
@@ -187,9 +187,9 @@ func (l *remoteLeader) CommitBound(ctx context.Context) (index uint64, err error
 	return l.index(ctx, methodCommitBound, nil)
 }
 
-// Promise is the leader's.
-func (l *shardCalls) Promise(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
-	return l.index(ctx, methodPromise, func(dst []byte) []byte {
+// CloseRevision is the leader's.
+func (l *shardCalls) CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
+	return l.index(ctx, methodCloseRevision, func(dst []byte) []byte {
 		return appendSpans(binary.AppendVarint(dst, rev), reads)
 	})
 }
@@ -201,14 +201,14 @@ func (l *shardCalls) Raise(ctx context.Context, f shard.Fence) (index uint64, er
 	})
 }
 
-// SweepTo makes the shard take over a compaction.
-func (l *shardCalls) SweepTo(ctx context.Context, rev int64) error {
-	_, err := l.call(ctx, true, methodSweepTo, func(dst []byte) []byte { return binary.AppendVarint(dst, rev) })
+// CompactTo makes the shard take over a compaction.
+func (l *shardCalls) CompactTo(ctx context.Context, rev int64) error {
+	_, err := l.call(ctx, true, methodCompactTo, func(dst []byte) []byte { return binary.AppendVarint(dst, rev) })
 	return err
 }
 
-// RenewAt renews a lease.
-func (l *shardCalls) RenewAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
+// Renew renews a lease.
+func (l *shardCalls) Renew(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
 	r, err := l.call(ctx, true, methodRenew, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return 0, err
@@ -217,8 +217,8 @@ func (l *shardCalls) RenewAt(ctx context.Context, epoch shard.AuthEpoch, id int6
 	return ttl, r.done()
 }
 
-// RenewAheadAt renews a lease, without a proof.
-func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch shard.AuthEpoch, id int64) (a shard.Ahead, err error) {
+// RenewAhead renews a lease, without a proof.
+func (l *shardCalls) RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id int64) (a shard.Ahead, err error) {
 	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
 		return a, err
@@ -228,8 +228,8 @@ func (l *shardCalls) RenewAheadAt(ctx context.Context, epoch shard.AuthEpoch, id
 	return a, r.done()
 }
 
-// TimeToLiveAt asks for a lease's life.
-func (l *shardCalls) TimeToLiveAt(ctx context.Context, epoch shard.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
+// TimeToLive asks for a lease's life.
+func (l *shardCalls) TimeToLive(ctx context.Context, epoch shard.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
 		return appendEpoch(appendBool(binary.AppendVarint(dst, id), attached), epoch)
 	})
@@ -289,7 +289,7 @@ func cutRefs(r *reader) []lease.Ref {
 
 func appendLife(dst []byte, l *shard.LeaseLife) []byte {
 	dst = binary.AppendVarint(binary.AppendVarint(dst, l.ID), l.TTL)
-	dst = binary.AppendVarint(binary.AppendUvarint(dst, l.Incarnation), int64(l.Aging))
+	dst = binary.AppendVarint(binary.AppendUvarint(dst, l.Incarnation), int64(l.Checkpoint))
 	dst = binary.AppendVarint(appendBool(dst, l.Ending), int64(l.Remaining))
 	// No keys are told from none asked for.
 	count := uint64(0)
@@ -300,8 +300,8 @@ func appendLife(dst []byte, l *shard.LeaseLife) []byte {
 	for _, k := range l.Keys {
 		dst = appendBytes(dst, k)
 	}
-	dst = binary.AppendUvarint(dst, uint64(len(l.Holders)))
-	for _, h := range l.Holders {
+	dst = binary.AppendUvarint(dst, uint64(len(l.RegisteredShards)))
+	for _, h := range l.RegisteredShards {
 		dst = binary.AppendUvarint(dst, h)
 	}
 	return binary.AppendUvarint(binary.AppendUvarint(dst, l.Term), l.Unregistered)
@@ -309,13 +309,13 @@ func appendLife(dst []byte, l *shard.LeaseLife) []byte {
 
 func cutLife(r *reader) (l shard.LeaseLife) {
 	l.ID, l.TTL = r.varint(), r.varint()
-	l.Incarnation, l.Aging = r.uvarint(), time.Duration(r.varint())
+	l.Incarnation, l.Checkpoint = r.uvarint(), time.Duration(r.varint())
 	l.Ending, l.Remaining = r.bool(), time.Duration(r.varint())
 	if n := r.uvarint(); n > 0 {
 		l.Keys = list(r, r.atMost(n-1, 1), r.bytes)
 	}
 	if n := r.count(1); n > 0 {
-		l.Holders = list(r, n, r.uvarint)
+		l.RegisteredShards = list(r, n, r.uvarint)
 	}
 	l.Term, l.Unregistered = r.uvarint(), r.uvarint()
 	return l

@@ -46,9 +46,9 @@ func (s *Server) open(_ context.Context, r *reader) ([]byte, error) {
 	return appendBool([]byte{codeOK}, s.Open(id)), nil
 }
 
-// promises closes a revision for all keys of several shards that this node leads, concurrently. It omits the shards that
+// closeRevisions closes a revision for all keys of several shards that this node leads, concurrently. It omits the shards that
 // take more than twice as long as the first, so that they delay no other. The caller asks for those separately.
-func (s *Server) promises(ctx context.Context, r *reader) ([]byte, error) {
+func (s *Server) closeRevisions(ctx context.Context, r *reader) ([]byte, error) {
 	rev := r.varint()
 	var wanted []*shard.Data
 	for range r.count(1) {
@@ -69,7 +69,7 @@ func (s *Server) promises(ctx context.Context, r *reader) ([]byte, error) {
 	}
 	answers := make(chan promised, len(wanted))
 	asking.Go(func() {
-		shard.PromiseEach(ctx, rev, wanted, func(d *shard.Data, index uint64, err error) {
+		shard.CloseRevisionOnEach(ctx, rev, wanted, func(d *shard.Data, index uint64, err error) {
 			answers <- promised{d.Replica().ShardID(), index, err}
 		})
 	})
@@ -87,7 +87,7 @@ func (s *Server) promises(ctx context.Context, r *reader) ([]byte, error) {
 			rest = binary.AppendUvarint(binary.AppendUvarint(rest, p.id), p.index)
 			count++
 			if count == 1 {
-				late.Reset(max(time.Since(began), promisesLate))
+				late.Reset(max(time.Since(began), closeRevisionsLate))
 			}
 			continue
 		case <-late.C:
@@ -100,8 +100,8 @@ func (s *Server) promises(ctx context.Context, r *reader) ([]byte, error) {
 }
 
 const (
-	// promisesLate is the minimum wait for other shards after the first has closed the revision.
-	promisesLate = 5 * time.Millisecond
+	// closeRevisionsLate is the minimum wait for other shards after the first has closed the revision.
+	closeRevisionsLate = 5 * time.Millisecond
 	// forEver is longer than any call lasts.
 	forEver = time.Hour
 )
@@ -157,9 +157,9 @@ func serveConfirm(d leader.Leader, _ *reader) action {
 	return indexed(d.Confirm)
 }
 
-func servePromise(d leader.Leader, r *reader) action {
+func serveCloseRevision(d leader.Leader, r *reader) action {
 	rev, reads := r.varint(), r.spans()
-	return indexed(func(ctx context.Context) (uint64, error) { return d.Promise(ctx, rev, reads) })
+	return indexed(func(ctx context.Context) (uint64, error) { return d.CloseRevision(ctx, rev, reads) })
 }
 
 func serveRaise(d leader.Leader, r *reader) action {
@@ -167,15 +167,15 @@ func serveRaise(d leader.Leader, r *reader) action {
 	return indexed(func(ctx context.Context) (uint64, error) { return d.Raise(ctx, f) })
 }
 
-func serveSweepTo(d leader.Leader, r *reader) action {
+func serveCompactTo(d leader.Leader, r *reader) action {
 	rev := r.varint()
-	return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.SweepTo(ctx, rev) }
+	return func(ctx context.Context, dst []byte) ([]byte, error) { return dst, d.CompactTo(ctx, rev) }
 }
 
 func serveRenew(d leader.Leader, r *reader) action {
 	id, epoch := r.varint(), r.epoch()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		ttl, err := d.RenewAt(ctx, epoch, id)
+		ttl, err := d.Renew(ctx, epoch, id)
 		return binary.AppendVarint(dst, ttl), err
 	}
 }
@@ -183,7 +183,7 @@ func serveRenew(d leader.Leader, r *reader) action {
 func serveRenewAhead(d leader.Leader, r *reader) action {
 	id, epoch := r.varint(), r.epoch()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		a, err := d.RenewAheadAt(ctx, epoch, id)
+		a, err := d.RenewAhead(ctx, epoch, id)
 		return binary.AppendUvarint(binary.AppendUvarint(binary.AppendVarint(dst, a.TTL), a.Term), a.Number), err
 	}
 }
@@ -191,7 +191,7 @@ func serveRenewAhead(d leader.Leader, r *reader) action {
 func serveTimeToLive(d leader.Leader, r *reader) action {
 	id, attached, epoch := r.varint(), r.bool(), r.epoch()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		life, found, err := d.TimeToLiveAt(ctx, epoch, id, attached)
+		life, found, err := d.TimeToLive(ctx, epoch, id, attached)
 		if err != nil || !found {
 			return dst, err
 		}
@@ -224,8 +224,8 @@ func serveAbort(d leader.Leader, r *reader) action {
 	return outcome(r, d.Abort)
 }
 
-func serveSettled(d leader.Leader, r *reader) action {
-	return outcome(r, d.Settled)
+func serveResolveTransaction(d leader.Leader, r *reader) action {
+	return outcome(r, d.ResolveTransaction)
 }
 
 func serveReleaseLeases(d leader.Leader, r *reader) action {

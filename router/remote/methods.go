@@ -15,7 +15,7 @@ const (
 	methodSystemPropose byte = 1
 	methodSystemConfirm byte = 2
 	methodAsk           byte = 3
-	methodProve         byte = 4
+	methodCheckClaims   byte = 4
 	// methodWitness is served by every replica.
 	methodWitness byte = 5
 	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
@@ -27,26 +27,26 @@ const (
 
 // Methods of one data shard, whose ID precedes the arguments.
 const (
-	methodForward       byte = 16
-	methodConfirm       byte = 17
-	methodPromise       byte = 18
-	methodRaise         byte = 19
-	methodSweepTo       byte = 20
-	methodRenew         byte = 21
-	methodTimeToLive    byte = 22
-	methodAwaitEnded    byte = 23
-	methodRegister      byte = 24
-	methodDrop          byte = 25
-	methodApplied       byte = 26
-	methodFinish        byte = 29
-	methodAbort         byte = 30
-	methodSettled       byte = 31
-	methodRenewAhead    byte = 32
-	methodReleaseLeases byte = 33
-	methodCommitBound   byte = 70
-	methodForwardMany   byte = 71
-	methodFingerprint   byte = 72
-	methodRenewBatch    byte = 73
+	methodForward            byte = 16
+	methodConfirm            byte = 17
+	methodCloseRevision      byte = 18
+	methodRaise              byte = 19
+	methodCompactTo          byte = 20
+	methodRenew              byte = 21
+	methodTimeToLive         byte = 22
+	methodAwaitEnded         byte = 23
+	methodRegister           byte = 24
+	methodDrop               byte = 25
+	methodApplied            byte = 26
+	methodFinish             byte = 29
+	methodAbort              byte = 30
+	methodResolveTransaction byte = 31
+	methodRenewAhead         byte = 32
+	methodReleaseLeases      byte = 33
+	methodCommitBound        byte = 70
+	methodForwardMany        byte = 71
+	methodFingerprint        byte = 72
+	methodRenewBatch         byte = 73
 )
 
 // Methods of a holder, called by a gateway without a replica.
@@ -68,8 +68,8 @@ const (
 const (
 	// methodMissed asks whether the node has lost contact with a leader on another node.
 	methodMissed byte = 28
-	// methodPromises closes a revision on several shards that the node leads.
-	methodPromises byte = 40
+	// methodCloseRevisions closes a revision on several shards that the node leads.
+	methodCloseRevisions byte = 40
 	// methodWaits lists the lock calls that wait on the node.
 	methodWaits byte = 41
 	// methodOpen asks whether the node still coordinates a transaction.
@@ -102,31 +102,31 @@ var methods = [256]method{
 	methodSystemPropose: systemMethod((*Server).systemPropose),
 	methodSystemConfirm: systemMethod((*Server).systemConfirm),
 	methodAsk:           oracleMethod(methodAsk),
-	methodProve:         systemMethod((*Server).prove),
+	methodCheckClaims:   systemMethod((*Server).checkClaims),
 	methodWitness:       systemMethod((*Server).witness),
 	methodAskConfined:   oracleMethod(methodAskConfined),
 	methodAskShared:     oracleMethod(methodAskShared),
 
-	methodForward:       {data: serveForward},
-	methodConfirm:       leaderMethod(serveConfirm),
-	methodPromise:       leaderMethod(servePromise),
-	methodRaise:         leaderMethod(serveRaise),
-	methodSweepTo:       leaderMethod(serveSweepTo),
-	methodRenew:         leaderMethod(serveRenew),
-	methodTimeToLive:    leaderMethod(serveTimeToLive),
-	methodAwaitEnded:    leaderMethod(serveAwaitEnded),
-	methodRegister:      leaderMethod(serveRegister),
-	methodDrop:          leaderMethod(serveDrop),
-	methodApplied:       {node: (*Server).applied},
-	methodFinish:        leaderMethod(serveFinish),
-	methodAbort:         leaderMethod(serveAbort),
-	methodSettled:       leaderMethod(serveSettled),
-	methodRenewAhead:    leaderMethod(serveRenewAhead),
-	methodReleaseLeases: leaderMethod(serveReleaseLeases),
-	methodCommitBound:   {data: serveCommitBound},
-	methodForwardMany:   {data: serveForwardMany},
-	methodFingerprint:   {data: serveFingerprint, anyReplica: true},
-	methodRenewBatch:    {data: serveRenewBatch},
+	methodForward:            {data: serveForward},
+	methodConfirm:            leaderMethod(serveConfirm),
+	methodCloseRevision:      leaderMethod(serveCloseRevision),
+	methodRaise:              leaderMethod(serveRaise),
+	methodCompactTo:          leaderMethod(serveCompactTo),
+	methodRenew:              leaderMethod(serveRenew),
+	methodTimeToLive:         leaderMethod(serveTimeToLive),
+	methodAwaitEnded:         leaderMethod(serveAwaitEnded),
+	methodRegister:           leaderMethod(serveRegister),
+	methodDrop:               leaderMethod(serveDrop),
+	methodApplied:            {node: (*Server).applied},
+	methodFinish:             leaderMethod(serveFinish),
+	methodAbort:              leaderMethod(serveAbort),
+	methodResolveTransaction: leaderMethod(serveResolveTransaction),
+	methodRenewAhead:         leaderMethod(serveRenewAhead),
+	methodReleaseLeases:      leaderMethod(serveReleaseLeases),
+	methodCommitBound:        {data: serveCommitBound},
+	methodForwardMany:        {data: serveForwardMany},
+	methodFingerprint:        {data: serveFingerprint, anyReplica: true},
+	methodRenewBatch:         {data: serveRenewBatch},
 
 	methodHolder:  holderMethod(methodHolder),
 	methodWrite:   {wrapped: serveWrite},
@@ -134,21 +134,21 @@ var methods = [256]method{
 	methodPiece:   holderMethod(methodPiece),
 	methodMetered: holderMethod(methodMetered),
 
-	methodMissed:      {node: (*Server).missed},
-	methodPromises:    {node: (*Server).promises},
-	methodWaits:       {node: (*Server).waits},
-	methodOpen:        {node: (*Server).open},
-	methodReport:      {node: (*Server).report},
-	methodPlacement:   {node: (*Server).placement},
-	methodLockMetrics: {node: (*Server).lockMetrics},
-	methodTakeOver:    {node: (*Server).takeOver},
-	methodQuotas:      {node: (*Server).quotas},
-	methodVersion:     {node: (*Server).version},
-	methodProbe:       {node: (*Server).probe},
-	methodChecked:     {node: (*Server).rollbackChecked},
-	methodAttest:      {node: (*Server).attest},
-	methodUsage:       {node: (*Server).usage},
-	methodPoll:        {node: (*Server).poll},
+	methodMissed:         {node: (*Server).missed},
+	methodCloseRevisions: {node: (*Server).closeRevisions},
+	methodWaits:          {node: (*Server).waits},
+	methodOpen:           {node: (*Server).open},
+	methodReport:         {node: (*Server).report},
+	methodPlacement:      {node: (*Server).placement},
+	methodLockMetrics:    {node: (*Server).lockMetrics},
+	methodTakeOver:       {node: (*Server).takeOver},
+	methodQuotas:         {node: (*Server).quotas},
+	methodVersion:        {node: (*Server).version},
+	methodProbe:          {node: (*Server).probe},
+	methodChecked:        {node: (*Server).rollbackChecked},
+	methodAttest:         {node: (*Server).attest},
+	methodUsage:          {node: (*Server).usage},
+	methodPoll:           {node: (*Server).poll},
 }
 
 // method says how a node serves one kind of request. If neither node nor data is set, Server.Handle rejects the request as unknown.

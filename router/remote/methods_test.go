@@ -134,8 +134,8 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 // A gateway without a replica reaches a leader only through these methods.
 func TestMethodsThatAHolderPassesOn(t *testing.T) {
 	want := []byte{
-		methodConfirm, methodPromise, methodRaise, methodSweepTo, methodRenew, methodTimeToLive, methodAwaitEnded, methodRegister,
-		methodDrop, methodFinish, methodAbort, methodSettled, methodRenewAhead, methodReleaseLeases, methodWrite,
+		methodConfirm, methodCloseRevision, methodRaise, methodCompactTo, methodRenew, methodTimeToLive, methodAwaitEnded, methodRegister,
+		methodDrop, methodFinish, methodAbort, methodResolveTransaction, methodRenewAhead, methodReleaseLeases, methodWrite,
 	}
 	for number, m := range &methods {
 		if wrapped := m.wrapped != nil; wrapped != slices.Contains(want, byte(number)) {

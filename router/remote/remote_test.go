@@ -38,9 +38,9 @@ func TestErrorsKeepTheirNames(t *testing.T) {
 
 func TestLifeIsReadAsWritten(t *testing.T) {
 	for _, life := range []shard.LeaseLife{
-		{Record: lease.Record{ID: -7, TTL: 60, Incarnation: 1 << 40, Aging: time.Second, Ending: true}, Remaining: -time.Millisecond},
-		{Record: lease.Record{ID: 1 << 62}, Keys: [][]byte{}, Holders: []uint64{3}},
-		{Keys: [][]byte{[]byte("a"), {}}, Holders: []uint64{3, 1 << 63}},
+		{Record: lease.Record{ID: -7, TTL: 60, Incarnation: 1 << 40, Checkpoint: time.Second, Ending: true}, Remaining: -time.Millisecond},
+		{Record: lease.Record{ID: 1 << 62}, Keys: [][]byte{}, RegisteredShards: []uint64{3}},
+		{Keys: [][]byte{[]byte("a"), {}}, RegisteredShards: []uint64{3, 1 << 63}},
 	} {
 		r := reader{rest: appendLife(nil, &life)}
 		got := cutLife(&r)
@@ -124,7 +124,7 @@ func TestCountsAreNotBelieved(t *testing.T) {
 
 // No request of another node takes this one down, whatever its bytes.
 func FuzzHandle(f *testing.F) {
-	f.Add([]byte{methodPromises, 2, 1, 4})
+	f.Add([]byte{methodCloseRevisions, 2, 1, 4})
 	f.Add([]byte{methodWaits, 1, 4, 200, 1, 1, 1, 1, 1, 1})
 	for method := range byte(32) {
 		f.Add([]byte{method, 2, 4, 200, 1, 1, 1, 1, 1, 1})
@@ -152,7 +152,7 @@ func FuzzHandle(f *testing.F) {
 		_, _ = cutWriteResult(&r)
 		answer, err := open((&Server{}).Handle(t.Context(), request))
 		// Promises are those of the shards that are there: none.
-		if none := len(request) > 0 && request[0] == methodPromises && bytes.Equal(answer, []byte{0}); err == nil && !none {
+		if none := len(request) > 0 && request[0] == methodCloseRevisions && bytes.Equal(answer, []byte{0}); err == nil && !none {
 			t.Errorf("%x was answered without a shard", request)
 		}
 	})
@@ -202,8 +202,8 @@ func TestMessagesOfALaterVersion(t *testing.T) {
 func TestWaits(t *testing.T) {
 	told := map[string][]deadlock.Wait{
 		"a": {
-			{Place: deadlock.Place{Key: "l/1", Created: 1 << 40}, Client: "a", Lock: "l", Room: 3, Calls: []string{"x", "y"}, Before: []deadlock.Before{
-				{Place: deadlock.Place{Key: "l/2", Created: 7}, Client: "b", Permits: 2}, {Place: deadlock.Place{Key: "l/\xff"}, Client: "c"},
+			{EntryRef: deadlock.EntryRef{Key: "l/1", Created: 1 << 40}, Client: "a", Lock: "l", Room: 3, Calls: []string{"x", "y"}, Before: []deadlock.Before{
+				{EntryRef: deadlock.EntryRef{Key: "l/2", Created: 7}, Client: "b", Permits: 2}, {EntryRef: deadlock.EntryRef{Key: "l/\xff"}, Client: "c"},
 			}},
 			{Client: "a", Calls: []string{}, Before: []deadlock.Before{}},
 		},

@@ -41,7 +41,7 @@ type Server struct {
 	Version func(ctx context.Context, announce uint32) (supported uint32, hold bool, err error)
 	// Poll, if not nil, is raft.Host.ServePolls for all shards.
 	Poll func(polls []raft.Poll) map[uint64]raft.Standing
-	// RollbackChecked, if not nil, is rollback.Guard.Checked.
+	// RollbackChecked, if not nil, is rollback.Detector.Checked.
 	RollbackChecked func() bool
 	// Usage, if not nil, is usage.Service.Serve.
 	Usage func(ctx context.Context, request []byte) ([]byte, error)

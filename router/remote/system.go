@@ -152,9 +152,9 @@ func Witness(ctx context.Context, mesh Mesh, node uint64) (raft.Voted, error) {
 	return voted, r.done()
 }
 
-// Prove asks the oracle about claims.
-func (l *systemLeader) Prove(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
-	request := binary.AppendUvarint([]byte{methodProve}, uint64(len(claims)))
+// CheckClaims asks the oracle about claims.
+func (l *systemLeader) CheckClaims(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
+	request := binary.AppendUvarint([]byte{methodCheckClaims}, uint64(len(claims)))
 	for _, c := range claims {
 		request = appendSince(appendLeading(request, c.Leading), c.Since)
 	}
@@ -219,12 +219,12 @@ func (s *Server) witness(context.Context, *reader) ([]byte, error) {
 	return binary.AppendUvarint(binary.AppendUvarint([]byte{codeOK}, voted.ReplicaID), voted.Term), nil
 }
 
-func (s *Server) prove(ctx context.Context, r *reader) ([]byte, error) {
+func (s *Server) checkClaims(ctx context.Context, r *reader) ([]byte, error) {
 	claims := list(r, r.count(4), func() raft.Claim { return raft.Claim{Leading: r.leading(), Since: r.since()} })
 	if err := r.done(); err != nil {
 		return nil, err
 	}
-	since, proved, err := s.System.Prove(ctx, claims)
+	since, proved, err := s.System.CheckClaims(ctx, claims)
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (l *oneLeader) Ask(_ context.Context, count int, by raft.Leading, voted raf
 	return l.block, l.err
 }
 
-func (l *oneLeader) Prove(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
+func (l *oneLeader) CheckClaims(_ context.Context, claims []raft.Claim) (raft.Since, []bool, error) {
 	l.heard = fmt.Sprintf("prove %v", claims)
 	return l.since, l.proved, l.err
 }
@@ -96,7 +96,7 @@ func TestSystemCallsTravel(t *testing.T) {
 	}
 	there.since, there.proved = raft.Since{Term: 8, Unnamed: 1}, []bool{true, false}
 	claims := []raft.Claim{{Leading: raft.Leading{ShardID: 4, Term: 5}, Since: there.since}, {Leading: raft.Leading{ShardID: 6, Term: 7}}}
-	since, proved, err := l.Prove(t.Context(), claims)
+	since, proved, err := l.CheckClaims(t.Context(), claims)
 	if since != there.since || !slices.Equal(proved, there.proved) || err != nil || there.heard != fmt.Sprintf("prove %v", claims) {
 		t.Errorf("proved %v since %v, %v; asked %q", proved, since, err, there.heard)
 	}

@@ -64,7 +64,7 @@ func appendWait(dst []byte, w *deadlock.Wait) []byte {
 func cutWaits(r *reader) []deadlock.Wait {
 	return list(r, r.count(1), func() deadlock.Wait {
 		part := reader{rest: r.bytes()}
-		w := deadlock.Wait{Place: cutPlace(&part)}
+		w := deadlock.Wait{EntryRef: cutPlace(&part)}
 		w.Client, w.Lock, w.Room = string(part.bytes()), string(part.bytes()), int(part.varint())
 		w.Calls = list(&part, part.count(1), func() string { return string(part.bytes()) })
 		w.Before = list(&part, part.count(1), func() deadlock.Before { return cutBefore(&part) })
@@ -75,12 +75,12 @@ func cutWaits(r *reader) []deadlock.Wait {
 
 func cutBefore(r *reader) deadlock.Before {
 	part := reader{rest: r.bytes()}
-	b := deadlock.Before{Place: cutPlace(&part)}
+	b := deadlock.Before{EntryRef: cutPlace(&part)}
 	b.Client, b.Permits = string(part.bytes()), int(part.varint())
 	r.bad = r.bad || part.bad
 	return b
 }
 
-func cutPlace(r *reader) deadlock.Place {
-	return deadlock.Place{Key: string(r.bytes()), Created: r.varint()}
+func cutPlace(r *reader) deadlock.EntryRef {
+	return deadlock.EntryRef{Key: string(r.bytes()), Created: r.varint()}
 }

@@ -26,8 +26,8 @@ func TestMessages(t *testing.T) {
 	t.Parallel()
 	id := ID{1, 2, 3}
 	span := keys.NewSet(keys.Point([]byte("a")), keys.Span{Start: []byte("c"), End: []byte("d")})
-	p := Prepare{ID: id, Age: Age{7, ID{1, 2, 2}}, Open: 3, Home: 4, Reads: span, Writes: keys.NewSet(keys.Point([]byte("b"))), Leases: []int64{5, -6}}
-	e := Prepare{ID: id, Age: Age{7, ID{1, 2, 2}}, Open: 3, Home: 4, End: End{
+	p := Prepare{ID: id, Age: Age{7, ID{1, 2, 2}}, Open: 3, Primary: 4, Reads: span, Writes: keys.NewSet(keys.Point([]byte("b"))), Leases: []int64{5, -6}}
+	e := Prepare{ID: id, Age: Age{7, ID{1, 2, 2}}, Open: 3, Primary: 4, End: End{
 		Lease: lease.Ref{ID: -7, Incarnation: 9}, Decided: true, Shards: []uint64{2, 300},
 	}}
 	placed := []mvcc.Placed{{Place: 3, Op: put("a")}, {Place: 9, Op: put("b")}}
@@ -122,11 +122,11 @@ func testTable(t *testing.T, allowDeltas bool) {
 	old, a, b, other := ID{1, 5, 9}, ID{1, 6, 1}, ID{1, 6, 2}, ID{2, 3, 1}
 	hold := func(id ID, open uint64) {
 		change(func() {
-			table.Hold(&Prepare{ID: id, Age: Age{1, id}, Open: open, Home: 3, Leases: []int64{int64(id.Counter)}})
+			table.RecordPrepared(&Prepare{ID: id, Age: Age{1, id}, Open: open, Primary: 3, Leases: []int64{int64(id.Counter)}})
 		})
 	}
 	hold(a, 1)
-	if !table.Refused(old) || table.Refused(b) || table.Refused(other) || !table.HoldsLease(1) {
+	if !table.Refused(old) || table.Refused(b) || table.Refused(other) || !table.LocksLease(1) {
 		t.Errorf("an attempt of an earlier boot is taken, or one of this boot or another node refused")
 	}
 	change(func() {
@@ -135,7 +135,7 @@ func testTable(t *testing.T, allowDeltas bool) {
 		table.End(other, 0)
 		table.End(old, 0)
 	})
-	if rev, known := table.Outcome(a); rev != 7 || !known || table.HoldsLease(1) || len(table.AllHeld()) != 0 {
+	if rev, known := table.Outcome(a); rev != 7 || !known || table.LocksLease(1) || len(table.AllHeld()) != 0 {
 		t.Errorf("what was committed is known as %d, %v", rev, known)
 	}
 	if rev, known := table.Outcome(other); rev != 0 || !known || !table.Refused(other) {
@@ -149,25 +149,25 @@ func testTable(t *testing.T, allowDeltas bool) {
 	if _, known := table.Outcome(a); known || !table.Refused(a) || !table.Refused(other) {
 		t.Errorf("the mark of one node forgets too little or too much: %v", table.over)
 	}
-	if got := table.AllHeld()[b]; got.Home != 3 || got.Age != (Age{1, b}) {
+	if got := table.AllHeld()[b]; got.Primary != 3 || got.Age != (Age{1, b}) {
 		t.Errorf("held as %+v", got)
 	}
 	ref := lease.Ref{ID: 77, Incarnation: 5}
 	end := ID{1, 6, 3}
 	change(func() {
-		table.Hold(&Prepare{ID: end, Age: Age{1, end}, Open: 2, Home: 3, End: End{Lease: ref, Shards: []uint64{4}}})
+		table.RecordPrepared(&Prepare{ID: end, Age: Age{1, end}, Open: 2, Primary: 3, End: End{Lease: ref, Shards: []uint64{4}}})
 	})
-	if !table.Ends(77) || !table.HoldsLease(77) || table.HasEnded(ref) || !slices.Equal(table.HoldersOf(77), []ID{end}) {
+	if !table.Ends(77) || !table.LocksLease(77) || table.HasEnded(ref) || !slices.Equal(table.TransactionsOf(77), []ID{end}) {
 		t.Errorf("the end of a lease is not held: %v", table.AllHeld())
 	}
-	if !slices.Equal(table.HoldersOf(2), []ID{b}) || table.Ends(2) {
-		t.Errorf("lease 2 is held by %v", table.HoldersOf(2))
+	if !slices.Equal(table.TransactionsOf(2), []ID{b}) || table.Ends(2) {
+		t.Errorf("lease 2 is held by %v", table.TransactionsOf(2))
 	}
 	change(func() {
 		table.Commit(end, Committed{Rev: 9, Ended: ref})
 		table.End(end, 9)
 	})
-	if table.Ends(77) || table.HoldsLease(77) || !table.HasEnded(ref) {
+	if table.Ends(77) || table.LocksLease(77) || !table.HasEnded(ref) {
 		t.Error("the lease has not ended")
 	}
 	change(func() { table.Forget(end) })
@@ -210,7 +210,7 @@ func TestTableAfterReload(t *testing.T) {
 	}
 	hold := func(table *Table, counter uint64) {
 		b := db.NewBatch()
-		table.Hold(&Prepare{ID: ID{1, 1, counter}, Open: 1})
+		table.RecordPrepared(&Prepare{ID: ID{1, 1, counter}, Open: 1})
 		check(errors.Join(table.Finish(b, true), b.Commit(pebble.NoSync)))
 	}
 	replaced := open()

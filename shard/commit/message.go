@@ -28,8 +28,8 @@ type Prepare struct {
 	// Open is the lowest attempt of the node's boot that is still under way. Whatever is below is
 	// over.
 	Open uint64
-	// Home is the shard that decides.
-	Home uint64
+	// Primary is the shard that decides.
+	Primary uint64
 	// Reads and Writes are the keys of the shard that the transaction names, and those of
 	// them that it may write.
 	Reads, Writes keys.Set
@@ -72,7 +72,7 @@ type Prepared struct {
 func (p *Prepare) Append(dst []byte) []byte {
 	dst = p.ID.append(append(slices.Grow(dst, usualLen), p.End.form()))
 	dst = p.Age.First.append(binary.AppendVarint(dst, p.Age.Rev))
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, p.Open), p.Home)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, p.Open), p.Primary)
 	dst = keys.AppendSet(keys.AppendSet(dst, p.Reads), p.Writes)
 	return appendEnd(appendLeases(dst, p.Leases), p.End)
 }
@@ -83,7 +83,7 @@ func DecodePrepare(src []byte) (p Prepare, err error) {
 	ends := r.eitherForm(endForm)
 	p.ID = r.id()
 	p.Age = Age{Rev: r.varint(), First: r.id()}
-	p.Open, p.Home = r.uvarint(), r.uvarint()
+	p.Open, p.Primary = r.uvarint(), r.uvarint()
 	p.Reads, p.Writes = r.set(), r.set()
 	p.Leases = r.leases()
 	if ends {

@@ -49,10 +49,10 @@ type Table struct {
 
 // Held is a transaction that holds keys of the shard.
 type Held struct {
-	Age    Age
-	Home   uint64
-	Leases []int64
-	End    End
+	Age     Age
+	Primary uint64
+	Leases  []int64
+	End     End
 }
 
 // Committed is a transaction that the shard has committed.
@@ -83,10 +83,10 @@ func searchEnded(list []ended, id ID) (at int, found bool) {
 const tableByte = 'c'
 
 const (
-	kindHeld      byte = 'h'
-	kindCommitted byte = 'c'
-	kindOver      byte = 'o'
-	kindMark      byte = 'm'
+	kindHeld         byte = 'h'
+	kindCommitted    byte = 'c'
+	kindOver         byte = 'o'
+	kindLowWaterMark byte = 'm'
 )
 
 // Open loads the table of the replica whose keys begin with prefix, which is copied.
@@ -117,7 +117,7 @@ func (t *Table) Reload() error {
 		}
 		switch k[0] {
 		case kindHeld:
-			h := Held{Age: Age{Rev: r.varint(), First: r.id()}, Home: r.uvarint(), Leases: r.leases()}
+			h := Held{Age: Age{Rev: r.varint(), First: r.id()}, Primary: r.uvarint(), Leases: r.leases()}
 			if ends {
 				h.End = r.leaseEnd()
 			}
@@ -131,7 +131,7 @@ func (t *Table) Reload() error {
 		case kindOver:
 			// Their keys sort as the lists do.
 			over[id.Node] = append(over[id.Node], ended{id, r.varint()})
-		case kindMark:
+		case kindLowWaterMark:
 			marks[id.Node] = r.id()
 		default:
 			r.err = fmt.Errorf("record of kind %d: %w", k[0], keys.ErrNewer)
@@ -219,8 +219,8 @@ func (t *Table) Committed(id ID) (Committed, bool) {
 	return c, ok
 }
 
-// HoldsLease reports whether a transaction that holds keys names a lease, or is its end.
-func (t *Table) HoldsLease(id int64) bool {
+// LocksLease reports whether a transaction that holds keys names a lease, or is its end.
+func (t *Table) LocksLease(id int64) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.leases[id] > 0 || t.ends[id] > 0
@@ -241,8 +241,8 @@ func (t *Table) HasEnded(r lease.Ref) bool {
 	return ok
 }
 
-// HoldersOf returns the transactions that hold keys and that name a lease or are its end.
-func (t *Table) HoldersOf(id int64) (holders []ID) {
+// TransactionsOf returns the transactions that hold keys and that name a lease or are its end.
+func (t *Table) TransactionsOf(id int64) (holders []ID) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if t.leases[id] == 0 && t.ends[id] == 0 {
@@ -270,23 +270,23 @@ func (t *Table) AllCommitted() map[ID]Committed {
 	return maps.Clone(t.committed)
 }
 
-// Hold notes that a transaction holds keys, and that its node has closed all attempts below
+// RecordPrepared notes that a transaction holds keys, and that its node has closed all attempts below
 // the open one.
-func (t *Table) Hold(p *Prepare) {
-	h := Held{Age: p.Age, Home: p.Home, Leases: p.Leases, End: p.End}
+func (t *Table) RecordPrepared(p *Prepare) {
+	h := Held{Age: p.Age, Primary: p.Primary, Leases: p.Leases, End: p.End}
 	v := h.Age.First.append(binary.AppendVarint(append(make([]byte, 0, usualLen), h.End.form()), h.Age.Rev))
-	v = appendEnd(appendLeases(binary.AppendUvarint(v, h.Home), h.Leases), h.End)
+	v = appendEnd(appendLeases(binary.AppendUvarint(v, h.Primary), h.Leases), h.End)
 	t.records.Set(recordKey(kindHeld, p.ID), v)
-	t.Mark(p.ID, p.Open)
+	t.RaiseLowWaterMark(p.ID, p.Open)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.held[p.ID] = h
 	t.countLocked(h, 1)
 }
 
-// Mark notes that no attempt of an id's node below the open one is under way, and forgets what became
+// RaiseLowWaterMark notes that no attempt of an id's node below the open one is under way, and forgets what became
 // of them.
-func (t *Table) Mark(id ID, counter uint64) {
+func (t *Table) RaiseLowWaterMark(id ID, counter uint64) {
 	open := ID{id.Node, id.Boot, counter}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -315,7 +315,7 @@ func (t *Table) Finish(b *pebble.Batch, allowDeltas bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, node := range t.risen {
-		t.records.Set(recordKey(kindMark, ID{Node: node}), t.marks[node].append([]byte{messageForm}))
+		t.records.Set(recordKey(kindLowWaterMark, ID{Node: node}), t.marks[node].append([]byte{messageForm}))
 	}
 	t.risen = t.risen[:0]
 	return t.records.Finish(b, allowDeltas)

@@ -39,7 +39,7 @@ func (p *planning) balance() {
 
 // movable reports whether a shard rests on its target and may be moved for balance.
 func (s *placed) movable() bool {
-	return s.reason == "" && !s.merging && !s.pinned() && !s.Move.Running && !s.Move.Backoff && s.Leader != 0 && slices.Equal(s.Holders, s.target)
+	return s.reason == "" && !s.merging && !s.pinned() && !s.Move.Running && !s.Move.Backoff && s.Leader != 0 && slices.Equal(s.StoringNodes, s.target)
 }
 
 // balanceCopysets moves the shard to another copyset that gains most, and reports whether there is one.

@@ -32,7 +32,7 @@ func (c *Cluster) unsafe(s *Shard, from, to uint64) string {
 		return c.Name(to) + " is short of disk space"
 	}
 	healthy := replaced(s.Healthy, 0, to)
-	for _, voters := range [][]uint64{s.Holders, replaced(s.Holders, 0, to), replaced(s.Holders, from, to)} {
+	for _, voters := range [][]uint64{s.StoringNodes, replaced(s.StoringNodes, 0, to), replaced(s.StoringNodes, from, to)} {
 		if overlap(voters, healthy) <= len(voters)/2 {
 			return fmt.Sprintf("shard %d would have no quorum, because its replicas on %s are down or behind", s.ID, c.names(without(voters, healthy)))
 		}
@@ -45,13 +45,13 @@ func (c *Cluster) CheckDrain(node uint64) error {
 	up := without(c.up(), []uint64{node})
 	for i := range c.Shards {
 		s := &c.Shards[i]
-		if !slices.Contains(s.Holders, node) {
+		if !slices.Contains(s.StoringNodes, node) {
 			continue
 		}
 		var to uint64
-		if free := without(up, s.Holders); len(free) > 0 {
+		if free := without(up, s.StoringNodes); len(free) > 0 {
 			to = free[0]
-		} else if len(s.Holders) <= c.Factor {
+		} else if len(s.StoringNodes) <= c.Factor {
 			return fmt.Errorf("%w: no node that is up can take the replica of shard %d; start or add a node first", ErrUnsafe, s.ID)
 		}
 		if err := c.CheckMove(s, node, to); err != nil {

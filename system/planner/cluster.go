@@ -24,7 +24,7 @@ type Cluster struct {
 	Shards []Shard
 	// Previous are the copysets of the previous plan, or nil. They are kept until the shards have reached them.
 	Previous [][]uint64
-	// Settled says that the members and the operator's changes have been stable for a while.
+	// ResolveTransaction says that the members and the operator's changes have been stable for a while.
 	Settled bool
 	// Resharding says that a split or merge is running, and ReshardBackoff that one has failed recently.
 	Resharding, ReshardBackoff bool
@@ -66,8 +66,8 @@ type Shard struct {
 	// Start is its first key. AutoSplit says that an automatic split made this border.
 	Start     []byte
 	AutoSplit bool
-	// Holders are the nodes with a replica that votes and stays, and Learners the learner nodes with a replica.
-	Holders, Learners []uint64
+	// StoringNodes are the nodes with a replica that votes and stays, and Learners the learner nodes with a replica.
+	StoringNodes, Learners []uint64
 	// Leader is 0 if no leader reports. Healthy are those of Holders that lead or follow without
 	// delay.
 	Leader  uint64
@@ -113,9 +113,9 @@ func (s *Shard) pinned() bool {
 // after returns the nodes that store the shard once its running move has ended.
 func (s *Shard) after() []uint64 {
 	if m := s.Move; m.Running && !m.Cancelled {
-		return replaced(s.Holders, m.From, m.To)
+		return replaced(s.StoringNodes, m.From, m.To)
 	}
-	return s.Holders
+	return s.StoringNodes
 }
 
 // replaced returns a sorted copy of nodes without from and with to. Either may be 0.
@@ -162,7 +162,7 @@ func (c *Cluster) Name(id uint64) string {
 func (c *Cluster) UnderReplicated(s *Shard) bool {
 	want := c.Factor
 	if want == 0 {
-		want = len(s.Holders)
+		want = len(s.StoringNodes)
 	}
-	return len(slices.DeleteFunc(slices.Clone(s.Holders), func(n uint64) bool { return !c.Node(n).Up })) < want
+	return len(slices.DeleteFunc(slices.Clone(s.StoringNodes), func(n uint64) bool { return !c.Node(n).Up })) < want
 }

@@ -32,7 +32,7 @@ func randomModel(t *testing.T, seed uint64) *model {
 	for i := range 1 + rnd.IntN(12) {
 		s := Shard{ID: uint64(i + 2), Start: []byte{byte(i)}, AutoSplit: rnd.IntN(2) == 0, Measured: true, Observed: true, LoadKey: []byte("k"), SizeKey: []byte("k")}
 		for _, n := range rnd.Perm(old)[:min(old, max(1, m.Factor-1+rnd.IntN(3)))] {
-			s.Holders = replaced(s.Holders, 0, uint64(n+1))
+			s.StoringNodes = replaced(s.StoringNodes, 0, uint64(n+1))
 		}
 		s.Load, s.Bytes = float64(rnd.IntN(2)*rnd.IntN(5000)), int64(rnd.IntN(2)*rnd.IntN(2<<20))
 		s.Peak = s.Load
@@ -71,7 +71,7 @@ func (m *model) round() bool {
 	for i := range m.Shards {
 		if s := &m.Shards[i]; s.Move.Running {
 			if busy = true; m.rnd.IntN(2) == 0 {
-				s.Holders, s.Move.Running = s.after(), false
+				s.StoringNodes, s.Move.Running = s.after(), false
 			}
 		}
 	}
@@ -90,10 +90,10 @@ func (m *model) take(step Step) {
 	}
 	switch step.Action {
 	case MoveReplica:
-		valid := (step.From == 0 || slices.Contains(s.Holders, step.From)) && (step.To == 0 && len(s.Holders) > m.Factor ||
-			m.Node(step.To).usable() && !slices.Contains(s.Holders, step.To))
+		valid := (step.From == 0 || slices.Contains(s.StoringNodes, step.From)) && (step.To == 0 && len(s.StoringNodes) > m.Factor ||
+			m.Node(step.To).usable() && !slices.Contains(s.StoringNodes, step.To))
 		if !valid {
-			m.t.Fatalf("%+v is invalid for the holders %v", step, s.Holders)
+			m.t.Fatalf("%+v is invalid for the holders %v", step, s.StoringNodes)
 		}
 		s.Move = Move{From: step.From, To: step.To, Running: true, Recent: true}
 	case Split:
@@ -103,7 +103,7 @@ func (m *model) take(step Step) {
 		m.Shards = slices.Replace(m.Shards, i, i+1, m.born(left), m.born(right))
 	case Merge:
 		merged := m.Shards[i-1]
-		if !s.AutoSplit || !slices.Equal(merged.Holders, s.Holders) {
+		if !s.AutoSplit || !slices.Equal(merged.StoringNodes, s.StoringNodes) {
 			m.t.Fatalf("%+v merges %+v and %+v", step, merged, s)
 		}
 		merged.Load, merged.Bytes = merged.Load+s.Load, merged.Bytes+s.Bytes
@@ -143,9 +143,9 @@ func (m *model) check() {
 	}
 	p := planning{Cluster: m.Cluster}
 	for _, s := range m.Shards {
-		copyset := slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return overlap(set, s.Holders) == m.Factor })
-		if copyset < 0 || len(s.Holders) != m.Factor || p.crowding(s.Holders) > p.crowding(plan.Copysets[copyset]) {
-			m.t.Fatalf("shard %d is on %v, and the copysets are %v", s.ID, s.Holders, plan.Copysets)
+		copyset := slices.IndexFunc(plan.Copysets, func(set []uint64) bool { return overlap(set, s.StoringNodes) == m.Factor })
+		if copyset < 0 || len(s.StoringNodes) != m.Factor || p.crowding(s.StoringNodes) > p.crowding(plan.Copysets[copyset]) {
+			m.t.Fatalf("shard %d is on %v, and the copysets are %v", s.ID, s.StoringNodes, plan.Copysets)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func TestALoadedShardSpreadsOverNewNodesAndThenRests(t *testing.T) {
 		m.check()
 		var first float64
 		for _, s := range m.Shards {
-			first += s.Load * float64(overlap(s.Holders, []uint64{1}))
+			first += s.Load * float64(overlap(s.StoringNodes, []uint64{1}))
 		}
 		if len(m.Shards) < 6 || len(m.Shards) > 8 || first < 14000 || first > 26000 {
 			t.Errorf("seed %d: %d shards, with %.0f of 40000 writes/s on the first copyset", seed, len(m.Shards), first)

@@ -105,8 +105,8 @@ func Make(c *Cluster) Plan {
 func (p *planning) warnOfLostQuorums() {
 	for i := range p.Shards {
 		s := &p.Shards[i]
-		down := slices.DeleteFunc(slices.Clone(s.Holders), func(n uint64) bool { return p.Node(n).Up })
-		if s.Leader == 0 && 2*len(down) >= len(s.Holders) {
+		down := slices.DeleteFunc(slices.Clone(s.StoringNodes), func(n uint64) bool { return p.Node(n).Up })
+		if s.Leader == 0 && 2*len(down) >= len(s.StoringNodes) {
 			p.warnf("shard %d is unavailable: it has no quorum without %s; start these nodes, or see latchkey recover --help if they are lost",
 				s.ID, p.names(down))
 		}
@@ -166,7 +166,7 @@ func (p *planning) unhealthy(s *Shard) string {
 	if s.Leader == 0 {
 		return fmt.Sprintf("shard %d has no leader", s.ID)
 	}
-	if behind := without(s.Holders, s.Healthy); len(behind) > 0 {
+	if behind := without(s.StoringNodes, s.Healthy); len(behind) > 0 {
 		return fmt.Sprintf("the replicas of shard %d on %s are down or behind", s.ID, p.names(behind))
 	}
 	return ""

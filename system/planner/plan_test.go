@@ -16,7 +16,7 @@ func cluster(nodes int, holders ...[]uint64) *Cluster {
 	}
 	for i, h := range holders {
 		c.Shards = append(c.Shards, Shard{
-			ID: uint64(i + 2), Start: []byte{byte('a' + i)}, Holders: h, Healthy: h, Leader: h[0], Measured: true,
+			ID: uint64(i + 2), Start: []byte{byte('a' + i)}, StoringNodes: h, Healthy: h, Leader: h[0], Measured: true,
 		})
 	}
 	return c
@@ -32,8 +32,8 @@ func (c *Cluster) down(id uint64, dead bool) {
 func (c *Cluster) heal() {
 	for i := range c.Shards {
 		s := &c.Shards[i]
-		s.Healthy, s.Leader = slices.DeleteFunc(slices.Clone(s.Holders), func(n uint64) bool { return !c.Node(n).Up }), 0
-		if len(s.Healthy) > len(s.Holders)/2 {
+		s.Healthy, s.Leader = slices.DeleteFunc(slices.Clone(s.StoringNodes), func(n uint64) bool { return !c.Node(n).Up }), 0
+		if len(s.Healthy) > len(s.StoringNodes)/2 {
 			s.Leader = s.Healthy[0]
 		}
 	}

@@ -135,31 +135,31 @@ func (p *planning) addMove(s *placed, step Step) {
 
 // repair returns the step that replaces a replica on a node that is gone, or restores the factor.
 func (p *planning) repair(s *placed) (step Step, needed bool) {
-	gone := slices.DeleteFunc(slices.Concat(s.Holders, s.Learners), func(n uint64) bool { return p.Node(n).gone() == "" })
+	gone := slices.DeleteFunc(slices.Concat(s.StoringNodes, s.Learners), func(n uint64) bool { return p.Node(n).gone() == "" })
 	if len(gone) > 0 {
 		// A replica that is down goes first, because the others still count for the quorum.
 		step.From = slices.MinFunc(gone, func(a, b uint64) int {
 			return cmp.Compare(rank(slices.Contains(s.Healthy, a)), rank(slices.Contains(s.Healthy, b)))
 		})
 		step.Reason = p.Name(step.From) + " " + p.Node(step.From).gone()
-		if slices.Contains(s.Learners, step.From) || len(without(s.Holders, gone)) >= p.Factor {
+		if slices.Contains(s.Learners, step.From) || len(without(s.StoringNodes, gone)) >= p.Factor {
 			return step, true
 		}
-	} else if len(s.Holders) < p.Factor {
-		step.Reason = fmt.Sprintf("the shard has %d of %d replicas", len(s.Holders), p.Factor)
+	} else if len(s.StoringNodes) < p.Factor {
+		step.Reason = fmt.Sprintf("the shard has %d of %d replicas", len(s.StoringNodes), p.Factor)
 	} else {
 		return step, false
 	}
-	free := without(p.usable, s.Holders)
+	free := without(p.usable, s.StoringNodes)
 	if len(free) == 0 {
-		if len(s.Holders) > p.Factor {
+		if len(s.StoringNodes) > p.Factor {
 			return step, true
 		}
 		p.warnf("only %d nodes can hold replicas, and the replication factor is %d; start or add a node", len(p.usable), p.Factor)
 		return step, false
 	}
 	// A repair leaves the copyset if its nodes cannot take the replica now.
-	kept := replaced(s.Holders, step.From, 0)
+	kept := replaced(s.StoringNodes, step.From, 0)
 	step.To = slices.MinFunc(free, func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(rank(p.avoids(s, a)), rank(p.avoids(s, b))),
 			cmp.Compare(rank(!slices.Contains(s.target, a)), rank(!slices.Contains(s.target, b))),
@@ -170,29 +170,29 @@ func (p *planning) repair(s *placed) (step Step, needed bool) {
 
 // align returns the next step towards the target of a shard that needs no repair.
 func (p *planning) align(s *placed) (step Step, needed bool) {
-	surplus, missing := without(s.Holders, s.target), without(s.target, s.Holders)
+	surplus, missing := without(s.StoringNodes, s.target), without(s.target, s.StoringNodes)
 	if len(surplus) == 0 || len(s.target) < p.Factor {
 		return step, false
 	}
 	// A shard that one zone can stop does not wait for the rest of the cluster, and gains a new zone first.
-	urgent := p.exposed(s.Holders) && !p.exposed(s.target)
+	urgent := p.exposed(s.StoringNodes) && !p.exposed(s.target)
 	if len(missing) > 0 {
 		step.To = slices.MinFunc(missing, func(a, b uint64) int {
-			return cmp.Or(rank(urgent)*cmp.Compare(p.sameZone(s.Holders, a), p.sameZone(s.Holders, b)), cmp.Compare(rank(s.reverses(a)), rank(s.reverses(b))))
+			return cmp.Or(rank(urgent)*cmp.Compare(p.sameZone(s.StoringNodes, a), p.sameZone(s.StoringNodes, b)), cmp.Compare(rank(s.reverses(a)), rank(s.reverses(b))))
 		})
 	}
 	// The replica that shares its zone with most others goes first, and the leader last.
-	with := replaced(s.Holders, 0, step.To)
+	with := replaced(s.StoringNodes, 0, step.To)
 	step.From = slices.MinFunc(surplus, func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(p.sameZone(with, b), p.sameZone(with, a)),
 			cmp.Compare(rank(p.copysetOf(a) == s.copyset), rank(p.copysetOf(b) == s.copyset)), cmp.Compare(rank(a == s.Leader), rank(b == s.Leader)))
 	})
-	spreads := p.crowding(s.target) < p.crowding(s.Holders)
+	spreads := p.crowding(s.target) < p.crowding(s.StoringNodes)
 	switch {
 	case s.reason != "":
 		step.Reason = s.reason
 	case step.To == 0:
-		step.Reason = fmt.Sprintf("the shard has %d replicas, and the replication factor is %d", len(s.Holders), p.Factor)
+		step.Reason = fmt.Sprintf("the shard has %d replicas, and the replication factor is %d", len(s.StoringNodes), p.Factor)
 	case p.copysetOf(step.From) == s.copyset || spreads:
 		step.Reason = "the replicas can be spread over more zones"
 	default:

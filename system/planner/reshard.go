@@ -55,7 +55,7 @@ func (p *planning) reshard(left, right *placed) {
 		return
 	}
 	step, source := p.split()
-	if source == nil && right != nil && slices.Equal(left.Holders, right.Holders) {
+	if source == nil && right != nil && slices.Equal(left.StoringNodes, right.StoringNodes) {
 		step, source = Step{Action: Merge, Key: right.Start, Wait: p.unhealthy(left.Shard), Reason: fmt.Sprintf(
 			"shards %d and %d are small, and peaked at %.0f writes/s together", left.ID, right.ID, left.Peak+right.Peak)}, right
 	}
@@ -110,7 +110,7 @@ func (p *planning) overloaded(s *placed) string {
 	for _, other := range p.shards {
 		total += other.Load
 		loaded += rank(other.Load*hysteresis >= p.SplitLoad)
-		if slices.Contains(other.Holders, s.Leader) {
+		if slices.Contains(other.StoringNodes, s.Leader) {
 			busy += other.Busy
 		}
 	}

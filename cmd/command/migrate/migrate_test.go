@@ -112,7 +112,7 @@ func TestLockAcquiredJustBeforeTheFreezeThaws(t *testing.T) {
 	f := newFixture(t, latchkeytest.Start(t))
 	f.intercept(func(request any) error {
 		if freezes(request) {
-			f.hold(queue.Mark+"{}", 600)
+			f.hold(queue.ValuePrefix+"{}", 600)
 		}
 		return nil
 	})
@@ -195,7 +195,7 @@ func TestChangeAfterTheSnapshotFails(t *testing.T) {
 func TestRefusalLeavesTheClusterAsItWas(t *testing.T) {
 	for text, prepare := range map[string]func(*fixture){
 		"--to names":       func(f *fixture) { f.m.ToEtcd = false },
-		"lock API":         func(f *fixture) { f.hold(queue.Mark+"{}", 600) },
+		"lock API":         func(f *fixture) { f.hold(queue.ValuePrefix+"{}", 600) },
 		"no such file":     func(f *fixture) { f.m.Path += "/missing/db" },
 		"repeats a member": func(f *fixture) { f.Client.SetEndpoints(f.Endpoint, f.URL) },
 		"lacks member":     func(f *fixture) { f.must(f.Client.MemberAddAsLearner(t.Context(), []string{f.URL})) },
@@ -268,7 +268,7 @@ func TestMinimumHoldIsRefusedAndNotRenewed(t *testing.T) {
 	t.Parallel()
 	f, ctx, id := newFixture(t, latchkeytest.Start(t)), t.Context(), keys.CountdownNear(1)
 	f.must(pb.NewLeaseClient(f.Client.ActiveConnection()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600}))
-	lease, hold := clientv3.WithLease(clientv3.LeaseID(id)), queue.Entry{Guards: true}
+	lease, hold := clientv3.WithLease(clientv3.LeaseID(id)), queue.Entry{Auxiliary: true}
 	f.must(f.Client.Put(ctx, "lock/1", string(hold.Value()), lease))
 	defer f.m.keeper.close()
 	if f.must(nil, f.m.adoptLeases(ctx)); len(f.m.keeper.leases) > 0 {

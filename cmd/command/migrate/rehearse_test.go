@@ -39,7 +39,7 @@ func TestRehearsalListsShortLeasesAndFreezesNothing(t *testing.T) {
 		t.Errorf("files: %q", left)
 	}
 
-	f.hold(queue.Mark+"{}", 600)
+	f.hold(queue.ValuePrefix+"{}", 600)
 	if _, err := Rehearse(t.Context(), f.m.Config, Rehearsal{}); err == nil || !strings.Contains(err.Error(), "lock API") {
 		t.Errorf("a rehearsal of a migration that would fail: %v", err)
 	}

@@ -165,10 +165,10 @@ func (m *migration) convert(path string, from io.ReaderAt, size int64) error {
 		if kv.Lease == 0 {
 			return nil
 		}
-		if queue.EntryOf(kv).Guards && keys.IsCountdown(kv.Lease) {
+		if queue.EntryOf(kv).Auxiliary && keys.IsCountdown(kv.Lease) {
 			return fmt.Errorf("key %q is a minimum hold of the lock API, which etcd lacks; wait for its end, or force-release the lock", kv.Key)
 		}
-		if bytes.HasPrefix(kv.Value, []byte(queue.Mark)) {
+		if bytes.HasPrefix(kv.Value, []byte(queue.ValuePrefix)) {
 			return fmt.Errorf("key %q belongs to the lock API, which etcd lacks; stop its clients and wait for their locks to end", kv.Key)
 		}
 		m.attached[kv.Lease] = true

@@ -41,7 +41,7 @@ func (h *history) deletions(ctx context.Context, r *pb.WatchCreateRequest, until
 	reused := h.stream != nil
 	streamCtx := ctx
 	if !reused {
-		streamCtx, h.cancel = context.WithCancel(valuelimit.Ask(clientv3.WithRequireLeader(ctx), len(queue.Mark)))
+		streamCtx, h.cancel = context.WithCancel(valuelimit.Ask(clientv3.WithRequireLeader(ctx), len(queue.ValuePrefix)))
 	}
 	silence := h.store.supervise(ctx, r.Key, r.RangeEnd, h.cancel)
 	if !reused {

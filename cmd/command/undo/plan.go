@@ -75,7 +75,7 @@ type Request struct {
 
 // leased also covers a lock's entry that has lost its lease, as in a mirrored store. kv may be nil.
 func leased(kv *mvccpb.KeyValue) bool {
-	return kv.GetLease() != 0 || bytes.HasPrefix(kv.GetValue(), []byte(queue.Mark))
+	return kv.GetLease() != 0 || bytes.HasPrefix(kv.GetValue(), []byte(queue.ValuePrefix))
 }
 
 // difference returns the change from a key's present state to its earlier one. One of them may be nil.

@@ -109,14 +109,14 @@ func (b *Budget) Contended(conn string) bool {
 	}
 	b.ordinary.mu.Lock()
 	defer b.ordinary.mu.Unlock()
-	return slices.ContainsFunc(b.ordinary.waiting, func(h *holder) bool { return h.client.Conn != conn })
+	return slices.ContainsFunc(b.ordinary.waiting, func(h *share) bool { return h.client.Conn != conn })
 }
 
 // Grant is an acquired part of a budget. The zero Grant holds nothing. A Grant has one owner: it is not safe for
 // concurrent use, and only one copy may be released.
 type Grant struct {
-	holder *holder
-	n      int64
+	share *share
+	n     int64
 }
 
 // Release returns the grant to its budget. Further calls do nothing.
@@ -126,13 +126,13 @@ func (g *Grant) Release() { g.Shrink(0) }
 func (g *Grant) Split(n int64) Grant {
 	n = min(n, g.n)
 	g.n -= n
-	return Grant{holder: g.holder, n: n}
+	return Grant{share: g.share, n: n}
 }
 
 // Shrink returns all but n units.
 func (g *Grant) Shrink(n int64) {
 	if n < g.n {
-		g.holder.pool.release(g.holder, g.n-n)
+		g.share.pool.release(g.share, g.n-n)
 		g.n = n
 	}
 }

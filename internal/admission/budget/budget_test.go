@@ -110,7 +110,7 @@ func TestNothingLeaks(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if p := &b.ordinary; p.used != 0 || p.queued+len(p.holders)+len(p.users)+len(p.waiting) != 0 {
+		if p := &b.ordinary; p.used != 0 || p.queued+len(p.shares)+len(p.users)+len(p.waiting) != 0 {
 			t.Errorf("left over: %+v", p)
 		}
 	})

@@ -32,12 +32,12 @@ type pool struct {
 	// mu protects the following fields, and all holders and waiters.
 	mu   sync.Mutex
 	used int64
-	// holders has the clients that hold or wait, and users the totals of their users.
-	holders map[Client]*holder
-	users   map[string]*load
-	spare   []*holder
+	// shares has the clients that hold or wait, and users the totals of their users.
+	shares map[Client]*share
+	users  map[string]*load
+	spare  []*share
 	// waiting has the holders with a waiter, and queued counts the waiters.
-	waiting []*holder
+	waiting []*share
 	queued  int
 	// unsorted counts the moves since waiting was sorted. It stays in the order of turns, except that a change of a
 	// user's total does not move the user's other connections.
@@ -55,8 +55,8 @@ type load struct {
 	turn uint64
 }
 
-// holder is a client's state in a pool.
-type holder struct {
+// share is a client's state in a pool.
+type share struct {
 	load
 
 	pool   *pool
@@ -69,8 +69,8 @@ type holder struct {
 
 // waiter is a call of Acquire. grant and err are set before done is closed.
 type waiter struct {
-	holder *holder
-	n      int64
+	share *share
+	n     int64
 	// at is nil once the waiter has left the queue.
 	at    *list.Element
 	done  chan struct{}
@@ -79,7 +79,7 @@ type waiter struct {
 }
 
 func (p *pool) init(limit int64, maxQueue int) {
-	p.limit, p.maxQueue, p.holders, p.users = limit, maxQueue, make(map[Client]*holder), make(map[string]*load)
+	p.limit, p.maxQueue, p.shares, p.users = limit, maxQueue, make(map[Client]*share), make(map[string]*load)
 }
 
 // most is the most that one user can hold.
@@ -90,7 +90,7 @@ func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
 	n = min(n, p.most())
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	h := p.holderOf(client)
+	h := p.shareOf(client)
 	if h.queued == 0 && p.fits(h, n) && p.mayPass(h, n, p.starved()) {
 		return p.grant(h, n), nil
 	}
@@ -98,7 +98,7 @@ func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
 		p.forget(h)
 		return Grant{}, nil
 	}
-	w := &waiter{holder: h, n: n, done: make(chan struct{})}
+	w := &waiter{share: h, n: n, done: make(chan struct{})}
 	w.at = h.queue.PushBack(w)
 	h.add(0, 1)
 	if h.queued == 1 {
@@ -111,15 +111,15 @@ func (p *pool) enter(client Client, n int64, wait bool) (Grant, *waiter) {
 	return Grant{}, w
 }
 
-func (p *pool) holderOf(client Client) *holder {
-	h := p.holders[client]
+func (p *pool) shareOf(client Client) *share {
+	h := p.shares[client]
 	if h != nil {
 		return h
 	}
 	if last := len(p.spare) - 1; last >= 0 {
 		h, p.spare = p.spare[last], p.spare[:last]
 	} else {
-		h = &holder{pool: p}
+		h = &share{pool: p}
 	}
 	p.clock++
 	h.client, h.account, h.turn = client, &h.load, p.clock
@@ -130,16 +130,16 @@ func (p *pool) holderOf(client Client) *holder {
 			p.users[client.User] = h.account
 		}
 	}
-	p.holders[client] = h
+	p.shares[client] = h
 	return h
 }
 
 // forget drops a holder that neither holds nor waits.
-func (p *pool) forget(h *holder) {
+func (p *pool) forget(h *share) {
 	if h.held > 0 || h.queued > 0 {
 		return
 	}
-	delete(p.holders, h.client)
+	delete(p.shares, h.client)
 	if h.account.held == 0 && h.account.queued == 0 {
 		delete(p.users, h.client.User)
 	}
@@ -149,7 +149,7 @@ func (p *pool) forget(h *holder) {
 }
 
 // add changes the counts of the client, its user and the pool.
-func (h *holder) add(held int64, queued int) {
+func (h *share) add(held int64, queued int) {
 	h.held, h.queued = h.held+held, h.queued+queued
 	h.pool.used, h.pool.queued = h.pool.used+held, h.pool.queued+queued
 	if a := h.account; a != &h.load {
@@ -163,9 +163,9 @@ func waiterAt(e *list.Element) *waiter {
 }
 
 // before reports whether it is h's turn before other's.
-func (h *holder) before(other *holder) bool { return h.compare(other) < 0 }
+func (h *share) before(other *share) bool { return h.compare(other) < 0 }
 
-func (h *holder) compare(other *holder) int {
+func (h *share) compare(other *share) int {
 	a, b := h.account, other.account
 	if a == b {
 		a, b = &h.load, &other.load
@@ -176,15 +176,15 @@ func (h *holder) compare(other *holder) int {
 	return cmp.Compare(a.turn, b.turn)
 }
 
-func (p *pool) candidates() []*holder { return p.waiting[:min(len(p.waiting), shortlist)] }
+func (p *pool) candidates() []*share { return p.waiting[:min(len(p.waiting), shortlist)] }
 
-func (p *pool) insert(h *holder) {
-	i, _ := slices.BinarySearchFunc(p.waiting, h, (*holder).compare)
+func (p *pool) insert(h *share) {
+	i, _ := slices.BinarySearchFunc(p.waiting, h, (*share).compare)
 	p.waiting = slices.Insert(p.waiting, i, h)
 }
 
 // move puts a waiting client in its new place, or removes it if it no longer waits.
-func (p *pool) move(h *holder) {
+func (p *pool) move(h *share) {
 	i := slices.Index(p.waiting, h)
 	p.waiting = slices.Delete(p.waiting, i, i+1)
 	if h.queued > 0 {
@@ -193,12 +193,12 @@ func (p *pool) move(h *holder) {
 	p.unsorted++
 	if p.unsorted >= shortlist && len(p.waiting) > shortlist {
 		p.unsorted = 0
-		slices.SortFunc(p.waiting, (*holder).compare)
+		slices.SortFunc(p.waiting, (*share).compare)
 	}
 }
 
 // fits reports whether h may hold n more.
-func (p *pool) fits(h *holder, n int64) bool {
+func (p *pool) fits(h *share, n int64) bool {
 	left := p.limit - p.used - n
 	if h.client.User != "" {
 		left = min(left, p.most()-h.account.held-n)
@@ -207,7 +207,7 @@ func (p *pool) fits(h *holder, n int64) bool {
 }
 
 // starved returns the first of the waiting clients that hold nothing, or nil.
-func (p *pool) starved() (first *holder) {
+func (p *pool) starved() (first *share) {
 	for _, h := range p.candidates() {
 		if h.held == 0 && (first == nil || h.before(first)) {
 			first = h
@@ -217,18 +217,18 @@ func (p *pool) starved() (first *holder) {
 }
 
 // mayPass reports whether h may take n ahead of a starved client. If all could, a large request would never fit.
-func (p *pool) mayPass(h *holder, n int64, starved *holder) bool {
+func (p *pool) mayPass(h *share, n int64, starved *share) bool {
 	return starved == nil || h.held+n <= p.limit/lightPart || !starved.before(h)
 }
 
-func (p *pool) grant(h *holder, n int64) Grant {
+func (p *pool) grant(h *share, n int64) Grant {
 	h.add(n, 0)
 	p.clock++
 	h.turn, h.account.turn = p.clock, p.clock
-	return Grant{holder: h, n: n}
+	return Grant{share: h, n: n}
 }
 
-func (p *pool) release(h *holder, n int64) {
+func (p *pool) release(h *share, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h.add(-n, 0)
@@ -245,7 +245,7 @@ func (p *pool) dispatch() {
 		var next *waiter
 		starved := p.starved()
 		for _, h := range p.candidates() {
-			if next != nil && !h.before(next.holder) {
+			if next != nil && !h.before(next.share) {
 				continue
 			}
 			if w := waiterAt(h.queue.Front()); p.fits(h, w.n) && p.mayPass(h, w.n, starved) {
@@ -255,14 +255,14 @@ func (p *pool) dispatch() {
 		if next == nil {
 			return
 		}
-		next.grant = p.grant(next.holder, next.n)
+		next.grant = p.grant(next.share, next.n)
 		p.finish(next)
 	}
 }
 
 // finish takes a waiter out of the queue and wakes it.
 func (p *pool) finish(w *waiter) {
-	h := w.holder
+	h := w.share
 	h.queue.Remove(w.at)
 	w.at = nil
 	h.add(0, -1)
@@ -285,7 +285,7 @@ func (p *pool) abandon(w *waiter, refused bool) {
 }
 
 func (p *pool) refuseHeaviest() {
-	h := slices.MaxFunc(p.waiting, func(a, b *holder) int {
+	h := slices.MaxFunc(p.waiting, func(a, b *share) int {
 		return cmp.Or(cmp.Compare(a.account.queued, b.account.queued), cmp.Compare(a.queued, b.queued),
 			cmp.Compare(a.held, b.held), cmp.Compare(a.turn, b.turn))
 	})

@@ -36,7 +36,7 @@ func BenchmarkTurnAmongManyClients(b *testing.B) {
 	p.init(2048, 10000)
 	grants, waiters := crowd(&p, "", 10000)
 	for b.Loop() {
-		client := grants[0].holder.client
+		client := grants[0].share.client
 		grants[0].Release()
 		_, w := p.enter(client, 1, true)
 		grants, waiters = append(grants[1:], waiters[0].grant), append(waiters[1:], w)

@@ -40,7 +40,7 @@ func (b *Budget) Usage() Usage {
 		p.mu.Lock()
 		u.Used, u.Waiting = u.Used+p.used, u.Waiting+p.queued
 		u.Waits, u.Refusals, u.Waited = u.Waits+p.waits, u.Refusals+p.refusals, u.Waited+time.Duration(p.waited.Load())
-		for _, h := range p.holders {
+		for _, h := range p.shares {
 			clients = append(clients, ClientUsage{Client: h.client, Held: h.held, Waiting: h.queued})
 		}
 		p.mu.Unlock()

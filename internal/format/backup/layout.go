@@ -54,8 +54,8 @@ type Plan struct {
 	Placement Placement `json:"placement"`
 	// AutoSplits is as in Layout.
 	AutoSplits []int `json:"auto_splits,omitempty"`
-	// Holders are the member IDs of each shard, in key order. It is nil without a replication factor.
-	Holders [][]uint64 `json:"holders,omitempty"`
+	// StoringNodes are the member IDs of each shard, in key order. It is nil without a replication factor.
+	StoringNodes [][]uint64 `json:"holders,omitempty"`
 }
 
 // IsZero reports whether the plan is that of a cluster with default settings.
@@ -64,7 +64,7 @@ func (p *Plan) IsZero() bool { return p.Placement == Placement{} && len(p.AutoSp
 // Omitted returns the IDs of the shards that a member does not hold.
 func (p *Plan) Omitted(member uint64) map[uint64]bool {
 	omitted := make(map[uint64]bool)
-	for i, holders := range p.Holders {
+	for i, holders := range p.StoringNodes {
 		if !slices.Contains(holders, member) {
 			omitted[shardmap.FirstDataShard+uint64(i)] = true
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // EntryMark begins every value that matters to a lock's queue.
-const EntryMark = queue.Mark
+const EntryMark = queue.ValuePrefix
 
 // Status is the outcome of a command. Only Applied changes anything.
 type Status int

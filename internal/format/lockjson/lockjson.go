@@ -9,8 +9,8 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
-// Place is a queue entry: a holder or a waiter.
-type Place struct {
+// QueueEntry is a queue entry: a holder or a waiter.
+type QueueEntry struct {
 	ClientID     string `json:"client_id"`
 	FencingToken int64  `json:"fencing_token"`
 	SessionID    string `json:"session_id"`
@@ -28,22 +28,22 @@ type Place struct {
 
 // Lock is a lock with its whole queue.
 type Lock struct {
-	LockKey      string  `json:"lock_key"`
-	Holders      []Place `json:"holders"`
-	Waiters      []Place `json:"waiters"`
-	DelayedMS    int64   `json:"delayed_ms,omitempty"`
-	Revision     int64   `json:"revision"`
-	DelayedToken int64   `json:"delayed_token,omitempty"`
-	MinimumHold  bool    `json:"minimum_hold,omitempty"`
+	LockKey      string       `json:"lock_key"`
+	Holders      []QueueEntry `json:"holders"`
+	Waiters      []QueueEntry `json:"waiters"`
+	DelayedMS    int64        `json:"delayed_ms,omitempty"`
+	Revision     int64        `json:"revision"`
+	DelayedToken int64        `json:"delayed_token,omitempty"`
+	MinimumHold  bool         `json:"minimum_hold,omitempty"`
 }
 
 // Summary is a lock in a list.
 type Summary struct {
-	LockKey      string  `json:"lock_key"`
-	Holders      []Place `json:"holders"`
-	Waiters      int32   `json:"waiters"`
-	DelayedToken int64   `json:"delayed_token,omitempty"`
-	MinimumHold  bool    `json:"minimum_hold,omitempty"`
+	LockKey      string       `json:"lock_key"`
+	Holders      []QueueEntry `json:"holders"`
+	Waiters      int32        `json:"waiters"`
+	DelayedToken int64        `json:"delayed_token,omitempty"`
+	MinimumHold  bool         `json:"minimum_hold,omitempty"`
 }
 
 // Event is a change to the queue of a lock.
@@ -51,7 +51,7 @@ type Event struct {
 	Event    string `json:"event"`
 	LockKey  string `json:"lock_key"`
 	Revision int64  `json:"revision"`
-	Place
+	QueueEntry
 	Reason string `json:"reason,omitempty"`
 	AgeMs  *int64 `json:"age_ms,omitempty"`
 }
@@ -60,8 +60,8 @@ type Event struct {
 func SessionName(id int64) string { return strconv.FormatInt(id, 16) }
 
 // PlaceOf converts a queue entry.
-func PlaceOf(p *latchkeyv1.Place) Place {
-	place := Place{
+func PlaceOf(p *latchkeyv1.Place) QueueEntry {
+	place := QueueEntry{
 		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: SessionName(p.GetSessionId()),
 		Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
 		WaitedMS: p.GetWaitedMs(), Metadata: p.GetMetadata(), Key: strings.ToValidUTF8(string(p.GetKey()), "\uFFFD"),
@@ -73,8 +73,8 @@ func PlaceOf(p *latchkeyv1.Place) Place {
 }
 
 // PlacesOf converts queue entries. The result is never nil, so it encodes as an array.
-func PlacesOf(places []*latchkeyv1.Place) []Place {
-	all := make([]Place, len(places))
+func PlacesOf(places []*latchkeyv1.Place) []QueueEntry {
+	all := make([]QueueEntry, len(places))
 	for i, p := range places {
 		all[i] = PlaceOf(p)
 	}
@@ -104,7 +104,7 @@ func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 // EventOf converts an event of the named lock.
 func EventOf(name string, revision int64, e *latchkeyv1.LockEvent) Event {
 	return Event{
-		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, Place: PlaceOf(e.GetPlace()), Reason: e.GetReason(),
+		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, QueueEntry: PlaceOf(e.GetPlace()), Reason: e.GetReason(),
 		AgeMs: e.AgeMs,
 	}
 }

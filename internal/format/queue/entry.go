@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Mark is the prefix of the values that this package writes. No election candidate's value starts
+// ValuePrefix is the prefix of the values that this package writes. No election candidate's value starts
 // with it by chance. A value without it comes from a client that does not know about modes.
-const Mark = "latchkey.lock/1 "
+const ValuePrefix = "latchkey.lock/1 "
 
 // Mode says whether a holder can share the lock with others.
 type Mode string
@@ -42,14 +42,14 @@ type Entry struct {
 	// seconds.
 	Own bool  `json:"own,omitempty"`
 	TTL int64 `json:"ttl,omitempty"`
-	// Guard is the lock-delay key, or nil. It blocks the lock for Delay seconds after the entry's
+	// DelayKey is the lock-delay key, or nil. It blocks the lock for Delay seconds after the entry's
 	// lease has ended.
-	Guard *Guard `json:"guard,omitempty"`
-	Delay int64  `json:"delay,omitempty"`
+	DelayKey *DelayKey `json:"guard,omitempty"`
+	Delay    int64     `json:"delay,omitempty"`
 	// Minimum is nil unless the entry was created with a minimum hold.
 	Minimum *Minimum `json:"minimum,omitempty"`
-	// Guards marks the lock-delay key or hold key of an entry.
-	Guards bool `json:"guards,omitempty"`
+	// Auxiliary marks the lock-delay key or hold key of an entry.
+	Auxiliary bool `json:"guards,omitempty"`
 	// Reason is why the entry was released by force.
 	Reason string `json:"reason,omitempty"`
 	// Asked is when the entry was created, by the clock of the gateway node.
@@ -58,11 +58,11 @@ type Entry struct {
 	Metadata string `json:"metadata,omitempty"`
 }
 
-// Guard describes an entry's lock-delay key. That key is created with the entry, directly after it
+// DelayKey describes an entry's lock-delay key. That key is created with the entry, directly after it
 // in the queue, and is attached to a lease that lasts longer. A release deletes both keys. If the
 // entry is deleted because its lease ends, the lock-delay key remains, and heads the queue until
 // its own lease ends.
-type Guard struct {
+type DelayKey struct {
 	Key   string `json:"key"`
 	Lease int64  `json:"lease"`
 }
@@ -94,13 +94,13 @@ type Call struct {
 // Value returns the value of the entry's key.
 func (e *Entry) Value() []byte {
 	text, _ := json.Marshal(e) // cannot fail: an entry has only strings, integers and booleans
-	return append([]byte(Mark), text...)
+	return append([]byte(ValuePrefix), text...)
 }
 
 // EntryOf parses a key's value. A value that this package did not write yields an exclusive entry
 // without a client.
 func EntryOf(kv *mvccpb.KeyValue) Entry {
-	text, ok := bytes.CutPrefix(kv.Value, []byte(Mark))
+	text, ok := bytes.CutPrefix(kv.Value, []byte(ValuePrefix))
 	if !ok {
 		return Entry{Mode: Exclusive}
 	}
@@ -119,7 +119,7 @@ func IsEntry(prefix string, kv *mvccpb.KeyValue) bool {
 	if !ok || kv.Lease == 0 || bytes.IndexByte(name, '/') >= 0 {
 		return false
 	}
-	return bytes.HasPrefix(kv.Value, []byte(Mark)) || string(name) == strconv.FormatInt(kv.Lease, 16)
+	return bytes.HasPrefix(kv.Value, []byte(ValuePrefix)) || string(name) == strconv.FormatInt(kv.Lease, 16)
 }
 
 // kind decides which entries may hold a lock together: those of the same kind, unless it is

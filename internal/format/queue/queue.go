@@ -31,8 +31,8 @@ type Key struct {
 	// Client is Entry.Client, and Permits the number of semaphore permits that the entry requested.
 	Client  string
 	Permits int
-	// Guards is set for a lock-delay key or hold key, as in Entry.
-	Guards bool
+	// Auxiliary is set for a lock-delay key or hold key, as in Entry.
+	Auxiliary bool
 
 	kind kind
 	// counted is the key's share of Queue.permits.
@@ -69,7 +69,7 @@ func (q *Queue) Put(kv *mvccpb.KeyValue) {
 	}
 	says := EntryOf(kv)
 	e := &Key{
-		Name: string(kv.Key), Created: kv.CreateRevision, Client: says.Client, Permits: says.Permits, Guards: says.Guards, kind: says.kind(), prev: q.last,
+		Name: string(kv.Key), Created: kv.CreateRevision, Client: says.Client, Permits: says.Permits, Auxiliary: says.Auxiliary, kind: says.kind(), prev: q.last,
 	}
 	// Keys from one transaction have the same create revision, and are queued in key order. Any other
 	// key is newer than all keys in the queue.
@@ -108,7 +108,7 @@ func (q *Queue) fits(e *Key) bool {
 	if e == q.first {
 		return true
 	}
-	return e.Beside(q.first) && (e.kind.of == 0 || q.permits+e.needs() <= e.kind.of)
+	return e.Compatible(q.first) && (e.kind.of == 0 || q.permits+e.needs() <= e.kind.of)
 }
 
 // needs returns the permits that a key takes. A hold key shares those of its entry.
@@ -122,10 +122,10 @@ func (k *Key) needs() int {
 // followsEntry reports whether k, which may be nil, is the lock-delay key or hold key of the entry
 // directly ahead of it.
 func (k *Key) followsEntry() bool {
-	if k == nil || !k.Guards || k.prev == nil {
+	if k == nil || !k.Auxiliary || k.prev == nil {
 		return false
 	}
-	return !k.prev.Guards && k.prev.Created == k.Created && k.prev.kind == k.kind && k.prev.Permits == k.Permits
+	return !k.prev.Auxiliary && k.prev.Created == k.Created && k.prev.kind == k.kind && k.prev.Permits == k.Permits
 }
 
 // Admits reports whether a new entry would hold the lock at once, and returns the holders' permits. Call Advance first.
@@ -134,8 +134,8 @@ func (q *Queue) Admits(e *Entry) (taken int, ok bool) {
 	return q.permits, compatible && q.permits+e.Permits <= e.Of
 }
 
-// Beside reports whether two keys may hold the lock at once, given enough permits.
-func (k *Key) Beside(o *Key) bool { return k.kind == o.kind && k.kind.together() }
+// Compatible reports whether two keys may hold the lock at once, given enough permits.
+func (k *Key) Compatible(o *Key) bool { return k.kind == o.kind && k.kind.together() }
 
 // Room returns how many of the semaphore's permits others may hold together with k, or 0 if k
 // requested none.

@@ -23,14 +23,14 @@ func TestLocate(t *testing.T) {
 					least = s
 				}
 			}
-			m = append(m, Piece{Start: least, Shard: uint64(len(m))})
+			m = append(m, Span{Start: least, Shard: uint64(len(m))})
 		}
 		start := rapid.SliceOfN(rapid.ByteRange(0, 3), 0, 3).Draw(t, "start")
 		end := rapid.SliceOfN(rapid.ByteRange(0, 3), 0, 3).Draw(t, "end")
 		if len(end) > 0 && bytes.Compare(start, end) >= 0 {
 			return
 		}
-		var want []Piece
+		var want []Span
 		for i, p := range m {
 			below := len(end) > 0 && bytes.Compare(p.Start, end) >= 0
 			above := i+1 < len(m) && bytes.Compare(m[i+1].Start, start) <= 0

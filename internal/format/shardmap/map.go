@@ -16,9 +16,9 @@ const (
 	FirstDataShard = 2
 )
 
-// Piece is a run of positions that one shard owns: from Start up to the next
+// Span is a run of positions that one shard owns: from Start up to the next
 // piece's.
-type Piece struct {
+type Span struct {
 	Start []byte `json:"start"`
 	Shard uint64 `json:"shard"`
 }
@@ -27,11 +27,11 @@ type Piece struct {
 //
 // Invariant: unless it is empty, the first piece starts at the empty position
 // and starts strictly rise, so that every position has one owner.
-type Map []Piece
+type Map []Span
 
 // Locate returns the pieces that the positions in [start, end) touch. An empty
 // end stands for all positions from start.
-func (m Map) Locate(start, end []byte) []Piece {
+func (m Map) Locate(start, end []byte) []Span {
 	first := sort.Search(len(m), func(i int) bool { return bytes.Compare(m[i].Start, start) > 0 }) - 1
 	if first < 0 {
 		return nil
@@ -66,12 +66,12 @@ func FirstMap(splits [][]byte) Map {
 	}
 	var m Map
 	for i, part := range keys.LeaseSection(len(splits) + 1) {
-		m = append(m, Piece{Start: part.Start, Shard: FirstDataShard + uint64(i)})
+		m = append(m, Span{Start: part.Start, Shard: FirstDataShard + uint64(i)})
 	}
 	m[0].Start = []byte{}
-	m = append(m, Piece{Start: keys.Position(nil), Shard: FirstDataShard})
+	m = append(m, Span{Start: keys.Position(nil), Shard: FirstDataShard})
 	for i, split := range splits {
-		m = append(m, Piece{Start: keys.Position(split), Shard: FirstDataShard + 1 + uint64(i)})
+		m = append(m, Span{Start: keys.Position(split), Shard: FirstDataShard + 1 + uint64(i)})
 	}
 	return m
 }

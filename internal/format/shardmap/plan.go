@@ -75,7 +75,7 @@ func mapOf(ranges []Range) Map {
 		if len(m) == 0 {
 			m = Map{{Start: []byte{}, Shard: shard}}
 		} else if m[len(m)-1].Shard != shard {
-			m = append(m, Piece{Start: start, Shard: shard})
+			m = append(m, Span{Start: start, Shard: shard})
 		}
 	}
 	for _, r := range ranges {

@@ -101,7 +101,7 @@ func TestPlansMoveOnlyTheSources(t *testing.T) {
 				t.Fatalf("at %s: a new border separates a lease from its lock-delay lease", at)
 			}
 		}
-		if !slices.Equal(starts[1:], points) || !slices.IsSortedFunc(p.Map, func(a, b Piece) int { return bytes.Compare(a.Start, b.Start) }) {
+		if !slices.Equal(starts[1:], points) || !slices.IsSortedFunc(p.Map, func(a, b Span) int { return bytes.Compare(a.Start, b.Start) }) {
 			t.Fatalf("at %s: the split points are %v, want %v", at, starts, points)
 		}
 		m, next = p.Map, next+uint64(len(p.Targets))

@@ -20,9 +20,9 @@ import (
 
 	"github.com/latchkey-db/latchkey/backup/recovery"
 	"github.com/latchkey-db/latchkey/internal/datadir"
-	"github.com/latchkey-db/latchkey/node/identity"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/internal/test/releases"
+	"github.com/latchkey-db/latchkey/node/identity"
 )
 
 // shardPrefixes has a key prefix on each shard of an interrupted cluster.
@@ -35,7 +35,7 @@ func TestInterruptedTransactions(t *testing.T) {
 			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
-			if s := inspect(ctx, t, name).Settled; s.Finished == 0 || s.Dropped == 0 {
+			if s := inspect(ctx, t, name).Resolution; s.Finished == 0 || s.Dropped == 0 {
 				t.Fatalf("the archive has %d unfinished changes and %d undecided transactions, want some of each", s.Finished, s.Dropped)
 			}
 			c := releases.Unpack(t, name)
@@ -73,7 +73,7 @@ func TestInterruptedLeaseEnds(t *testing.T) {
 			// The first release ends a lease shard by shard, and later ones in a transaction.
 			if strings.Contains(name, firstRelease) && !hasHalfEndedLease(found, c) {
 				t.Fatal("no lease of the archive has lost only some of its keys")
-			} else if !strings.Contains(name, firstRelease) && found.Settled.Finished == 0 {
+			} else if !strings.Contains(name, firstRelease) && found.Resolution.Finished == 0 {
 				t.Fatal("the archive has no committed revocation that is unfinished")
 			}
 			r := start(ctx, t, c)

@@ -56,7 +56,7 @@ func (f *fleet) loseDisks(slot uint64) {
 func (f *fleet) startEmpty(slot uint64) {
 	f.disks++
 	c, rnd := f.c, rand.New(rand.NewPCG(f.c.options.seed, 100+f.disks))
-	j := peer.Joining{Name: address("node", slot), PeerURLs: []string{address("peer", slot)}, Instance: address("empty", f.disks), Version: system.Version}
+	j := peer.Joining{Name: address("node", slot), PeerURLs: []string{address("peer", slot)}, DataDirID: address("empty", f.disks), Version: system.Version}
 	s := bootstrap.Search{
 		Peers: f.peersOf(slot), Probe: f.probe, Log: slog.New(slog.DiscardHandler),
 		Join: func(ctx context.Context, m datadir.Member) (datadir.Identity, error) { return f.join(ctx, m.ID, j) },
@@ -76,7 +76,7 @@ func (f *fleet) startEmpty(slot uint64) {
 				c.tb.Errorf("%s would start as an initial member", j.Name)
 				return
 			}
-			f.startAdmitted(slot, j.Instance, *admitted)
+			f.startAdmitted(slot, j.DataDirID, *admitted)
 			return
 		}
 	})

@@ -23,7 +23,7 @@ import (
 
 // identity is what the node's data directory would say.
 func (n *node) identity() datadir.Identity {
-	id := datadir.Identity{NodeID: n.id, Instance: n.instance, DeploymentID: 7, LogShards: 1}
+	id := datadir.Identity{NodeID: n.id, DataDirID: n.instance, DeploymentID: 7, LogShards: 1}
 	listed := n.told
 	if listed != nil {
 		id.Replica = n.replica
@@ -74,7 +74,7 @@ func (p *process) config() member.Config {
 		},
 		Tick: cmp.Or(o.tick, tick), Heartbeat: heartbeat, Election: p.election(), Timeout: o.timeout(), ReshardSpacing: o.spacing,
 		Tokens: userNames{auth.Simple{}}, Compaction: member.Compaction{NearQuota: true},
-		Splits: splits, Factor: o.factor, WideWrites: !o.narrow, Fail: p.fail, Hooks: p.hooks(),
+		Splits: splits, Factor: o.factor, CrossShardWrites: !o.narrow, Fail: p.fail, Hooks: p.hooks(),
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With(slog.Uint64("node", n.id)),
 	}
 }
@@ -85,7 +85,7 @@ func (p *process) fail(err error) {
 	case errors.Is(err, peer.ErrRemoved):
 		p.sendAway(system.ErrRemoved)
 	case errors.Is(err, bootstrap.ErrRefused):
-		p.sendAway(system.ErrInstance)
+		p.sendAway(system.ErrOtherDataDir)
 	default:
 		p.node.c.tb.Error(err)
 	}

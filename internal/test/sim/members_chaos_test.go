@@ -27,7 +27,7 @@ func (c *cluster) admit(random uint64, urls []string, instance string) *node {
 		err := p.cluster.JoinMember(ctx, urls, instance, system.Version)
 		cancel()
 		switch {
-		case errors.Is(err, system.ErrNotMember), errors.Is(err, system.ErrInstance), c.ctx.Err() != nil:
+		case errors.Is(err, system.ErrNotMember), errors.Is(err, system.ErrOtherDataDir), c.ctx.Err() != nil:
 			return nil
 		case err != nil:
 			time.Sleep(10 * time.Millisecond)

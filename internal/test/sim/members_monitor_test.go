@@ -304,7 +304,7 @@ func (c *cluster) lose(n *node) error {
 func (p *process) settledMembers(ctx context.Context) bool {
 	state := p.cluster.State()
 	for _, n := range state.Nodes {
-		if n.Leaving || n.Instance == "" {
+		if n.Leaving || n.DataDirID == "" {
 			return false
 		}
 	}
@@ -343,7 +343,7 @@ func (c *cluster) membersSaid() string {
 		state := p.State()
 		fmt.Fprintf(&b, "\n  asks %v, was told of %v", p.Nodes(), n.told)
 		for _, m := range state.SortedNodes() {
-			fmt.Fprintf(&b, "\n  knows %d instance %q leaving %v learner %v", m.ID, m.Instance, m.Leaving, m.Learner)
+			fmt.Fprintf(&b, "\n  knows %d instance %q leaving %v learner %v", m.ID, m.DataDirID, m.Leaving, m.Learner)
 		}
 		fmt.Fprintf(&b, "\n  replicas %v", state.System.Replicas)
 		for _, r := range p.replicas() {

@@ -85,7 +85,7 @@ func letIn(a, b *process) bool {
 
 // admits stands in for the peer handshake.
 func (p *process) admits(other *process) bool {
-	err := p.Admit(peer.Hello{Node: other.node.id, Instance: other.node.instance, Membership: other.Says(p.node.id)})
+	err := p.Admit(peer.Hello{Node: other.node.id, DataDirID: other.node.instance, Membership: other.Says(p.node.id)})
 	switch {
 	case errors.Is(err, peer.ErrRemoved):
 		other.member.Refused(&peer.RefusedError{Node: p.node.id, Kind: peer.RefusedRemoved, Proved: true})

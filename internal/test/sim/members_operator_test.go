@@ -70,7 +70,7 @@ func (o *operator) add(p *process) {
 	defer cancel()
 	state := p.cluster.State()
 	for _, n := range state.SortedNodes() {
-		if n.Instance == "" && !n.Leaving {
+		if n.DataDirID == "" && !n.Leaving {
 			o.join(n.PeerURLs, address("disks", o.rnd.Uint64()))
 			return
 		}
@@ -109,7 +109,7 @@ func (o *operator) promote(p *process) {
 	defer cancel()
 	state := p.cluster.State()
 	for _, n := range state.SortedNodes() {
-		if n.Learner && !n.Leaving && n.Instance != "" {
+		if n.Learner && !n.Leaving && n.DataDirID != "" {
 			o.change(ctx, n.ID, p.member.Service(false).PromoteMember)
 			if now, ok := p.State().Nodes[n.ID]; ok && !now.Learner {
 				o.promoted++

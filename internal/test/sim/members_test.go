@@ -97,7 +97,7 @@ func (o *operator) settled(ctx context.Context, p *process) bool {
 	state := p.cluster.State()
 	for _, n := range state.SortedNodes() {
 		switch {
-		case n.Instance == "" || o.lost != nil && n.ID == o.lost.id:
+		case n.DataDirID == "" || o.lost != nil && n.ID == o.lost.id:
 			o.remove(p, n.ID)
 			return false
 		case o.c.at(n.ID) == nil:

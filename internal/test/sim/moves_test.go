@@ -50,7 +50,7 @@ func TestRandomMoves(t *testing.T) {
 			c.eventually("the nodes store exactly the replicas of the records", c.storesTheRecords)
 			state := c.records()
 			for id := range state.Shards {
-				c.heldBy(id, state.Holders(id)...)
+				c.heldBy(id, state.StoringNodes(id)...)
 				c.awaitWritten(state, id, written)
 			}
 			t.Logf("%d writes, %d changes of the placement, %d shards", len(written), moves, len(state.Shards))
@@ -142,7 +142,7 @@ func (c *cluster) storesTheRecords() bool {
 // awaitWritten waits until each replica of a shard has those of some keys that the shard owns.
 func (c *cluster) awaitWritten(state *system.State, id uint64, written []string) {
 	c.tb.Helper()
-	for _, node := range state.Holders(id) {
+	for _, node := range state.StoringNodes(id) {
 		c.eventually(fmt.Sprintf("node %d has the writes to shard %d", node, id), func() bool {
 			v := c.at(node).shards()[id].Store().View()
 			defer v.Close()

@@ -53,7 +53,7 @@ func (c *cluster) restartsTimer(id int64, fn func()) bool {
 	c.tb.Helper()
 	remaining := func() time.Duration {
 		d := c.node(1).shards()[shardA]
-		life, ok, err := d.TimeToLiveAt(c.ctx, shard.AuthEpoch(d.Fence().Epoch), id, false)
+		life, ok, err := d.TimeToLive(c.ctx, shard.AuthEpoch(d.Fence().Epoch), id, false)
 		if !ok {
 			c.tb.Fatalf("lease %d is missing: %v", id, err)
 		}

@@ -117,17 +117,17 @@ func TestLaggingNodeCannotProveAuthDisabled(t *testing.T) {
 		if err != nil {
 			c.tb.Fatal(err)
 		}
-		if proved, err := stale.router.ProveAuthDisabled(ctx, users); !proved || err != nil {
+		if proved, err := stale.router.ConfirmAuthDisabled(ctx, users); !proved || err != nil {
 			c.tb.Errorf("with auth disabled: %v, %v", proved, err)
 		}
 		learn := c.forget(stale.node.id)
 		fresh.enableAuth(c.tb)
 		began := time.Now()
-		if proved, err := stale.router.ProveAuthDisabled(ctx, users); proved || err != nil || time.Since(began) > 2*stale.election() {
+		if proved, err := stale.router.ConfirmAuthDisabled(ctx, users); proved || err != nil || time.Since(began) > 2*stale.election() {
 			c.tb.Errorf("while the node gets no entries: %v, %v after %v", proved, err, time.Since(began))
 		}
 		learn()
-		if _, err := stale.router.ProveAuthDisabled(ctx, users); !errors.Is(err, router.ErrOutdated) {
+		if _, err := stale.router.ConfirmAuthDisabled(ctx, users); !errors.Is(err, router.ErrOutdated) {
 			c.tb.Errorf("when it can catch up: %v", err)
 		}
 	})

@@ -25,7 +25,7 @@ func (c *cluster) promiseAt(node, id uint64, rev int64, within time.Duration) (e
 	ctx, cancel := context.WithTimeout(c.tb.Context(), within)
 	defer cancel()
 	answers := 0
-	shard.PromiseEach(ctx, rev, []*shard.Data{c.node(node).shards()[id]}, func(_ *shard.Data, _ uint64, failed error) {
+	shard.CloseRevisionOnEach(ctx, rev, []*shard.Data{c.node(node).shards()[id]}, func(_ *shard.Data, _ uint64, failed error) {
 		answers++
 		err = failed
 	})

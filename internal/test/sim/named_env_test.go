@@ -257,7 +257,7 @@ func (p *process) compactNow(tb testing.TB) {
 	if _, err := p.router.Compact(ctx, &pb.CompactionRequest{Revision: rev}); err != nil {
 		tb.Fatal(err)
 	}
-	_ = p.router.SweepTo(ctx, rev) // fails for the dead shard
+	_ = p.router.CompactTo(ctx, rev) // fails for the dead shard
 	if _, err := p.router.AwaitCompacted(ctx); err != nil {
 		tb.Fatalf("wait for the compaction: %v", err)
 	}

@@ -37,7 +37,7 @@ func (p *process) deleteKey(tb testing.TB, key string) {
 
 func (c *cluster) wantRegistered(id int64, want ...uint64) {
 	c.tb.Helper()
-	if got := c.node(1).shards()[shardA].Holders(id); !slices.Equal(got, want) {
+	if got := c.node(1).shards()[shardA].RegisteredShards(id); !slices.Equal(got, want) {
 		c.tb.Errorf("the shards %v are registered, want %v", got, want)
 	}
 }
@@ -141,7 +141,7 @@ func TestPreparedTransactionKeepsItsShadow(t *testing.T) {
 		id, a := c.idleLease(100), c.attempt(1)
 		c.withoutLeader(shardC)
 		_, err := a.leader(shardB).Take(c.ctx, nil, &shard.Step{Prepare: &commit.Prepare{
-			ID: a.id, Age: a.age, Open: a.open, Home: shardC, Writes: keys.NewSet(keys.Point([]byte("b/y"))), Leases: []int64{id},
+			ID: a.id, Age: a.age, Open: a.open, Primary: shardC, Writes: keys.NewSet(keys.Point([]byte("b/y"))), Leases: []int64{id},
 		}})
 		if err != nil {
 			c.tb.Fatal(err)

@@ -176,8 +176,8 @@ func TestLostReplicasDoNotReturn(t *testing.T) {
 			}
 			wiped := newNode(c, n.id, n.replica)
 			wiped.told, wiped.urls, wiped.instance = n.told, n.urls, "others"
-			stray(wiped, system.ErrInstance)
-			if err := p.cluster.JoinMember(t.Context(), n.urls, "others", system.Version); !errors.Is(err, system.ErrInstance) {
+			stray(wiped, system.ErrOtherDataDir)
+			if err := p.cluster.JoinMember(t.Context(), n.urls, "others", system.Version); !errors.Is(err, system.ErrOtherDataDir) {
 				t.Errorf("another directory joins as %d: %v", n.id, err)
 			}
 			remove(n)

@@ -69,7 +69,7 @@ func (c *cluster) moveReplica(id, from, to uint64) {
 func (c *cluster) heldBy(id uint64, want ...uint64) {
 	c.tb.Helper()
 	state := c.records()
-	if got := state.Holders(id); !slices.Equal(got, want) {
+	if got := state.StoringNodes(id); !slices.Equal(got, want) {
 		c.tb.Fatalf("holders of shard %d: %v, want %v", id, got, want)
 	}
 	c.eventually("the group has the members of the record", func() bool {

@@ -20,7 +20,7 @@ func (c *cluster) heldBriefly(shard uint64) {
 	var held time.Duration
 	for range 2 * settleWithin / step {
 		time.Sleep(step)
-		if c.leader(c.tb.Context(), shard).shards()[shard].Unsettled().Holds > 0 {
+		if c.leader(c.tb.Context(), shard).shards()[shard].Unresolved().KeyLocks > 0 {
 			held += step
 		}
 	}

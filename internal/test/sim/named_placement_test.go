@@ -112,7 +112,7 @@ func TestDriverSplitsSpreadsAndMerges(t *testing.T) {
 		}
 		spread := c.awaitPlacement("two shards are on different copysets", func(s *system.State) bool {
 			r := s.Map.Ranges()
-			return len(r) == 2 && !slices.ContainsFunc(s.Holders(r[0].Shard), func(n uint64) bool { return s.ReplicaOf(r[1].Shard, n) != 0 })
+			return len(r) == 2 && !slices.ContainsFunc(s.StoringNodes(r[0].Shard), func(n uint64) bool { return s.ReplicaOf(r[1].Shard, n) != 0 })
 		})
 		ids := []uint64{spread.Map.Ranges()[0].Shard, spread.Map.Ranges()[1].Shard}
 		time.Sleep(10 * time.Second)
@@ -122,7 +122,7 @@ func TestDriverSplitsSpreadsAndMerges(t *testing.T) {
 		stop()
 		merged := c.awaitPlacement("the shards are merged", func(s *system.State) bool { return len(s.Shards) == 1 })
 		id := merged.Map.Ranges()[0].Shard
-		c.awaitKeys(merged.Holders(id)[0], id, 10)
+		c.awaitKeys(merged.StoringNodes(id)[0], id, 10)
 	})
 }
 

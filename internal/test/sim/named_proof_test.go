@@ -38,28 +38,28 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		return err
 	},
 	"Promise": func(ctx context.Context, l leader.Leader) error {
-		_, err := l.Promise(ctx, 1, []keys.Span{keys.Point([]byte("a"))})
+		_, err := l.CloseRevision(ctx, 1, []keys.Span{keys.Point([]byte("a"))})
 		return err
 	},
 	"Raise": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.Raise(ctx, shard.Fence{Epoch: 1})
 		return err
 	},
-	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.SweepTo(ctx, 1) },
-	"RenewAt": func(ctx context.Context, l leader.Leader) error { _, err := l.RenewAt(ctx, 0, idOfProof); return err },
+	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.CompactTo(ctx, 1) },
+	"RenewAt": func(ctx context.Context, l leader.Leader) error { _, err := l.Renew(ctx, 0, idOfProof); return err },
 	"RenewBatch": func(ctx context.Context, l leader.Leader) error {
 		return failureOf(l.RenewBatch(ctx, 0, []int64{heldOfProof}))
 	},
 	// What proves a renewal ahead is what was proposed after it and has applied.
 	"RenewAheadAt": func(ctx context.Context, l leader.Leader) error {
-		if _, err := l.RenewAheadAt(ctx, 0, heldOfProof); err != nil {
+		if _, err := l.RenewAhead(ctx, 0, heldOfProof); err != nil {
 			return err
 		}
 		_, err := l.Write(ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/ahead")})
 		return err
 	},
 	"TimeToLiveAt": func(ctx context.Context, l leader.Leader) error {
-		_, _, err := l.TimeToLiveAt(ctx, 0, idOfProof, true)
+		_, _, err := l.TimeToLive(ctx, 0, idOfProof, true)
 		return err
 	},
 	"CommitBound": func(ctx context.Context, l leader.Leader) error { return failureOf(l.CommitBound(ctx)) },
@@ -77,7 +77,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 	"Take": func(ctx context.Context, l leader.Leader) error {
 		id := commit.ID{Node: 3, Boot: 1, Counter: forwarded.Add(1)}
 		_, err := l.Take(ctx, nil, &shard.Step{Prepare: &commit.Prepare{
-			ID: id, Home: shardA, Writes: keys.NewSet(keys.Point(fmt.Append([]byte("a/taken"), id.Counter))),
+			ID: id, Primary: shardA, Writes: keys.NewSet(keys.Point(fmt.Append([]byte("a/taken"), id.Counter))),
 		}})
 		return err
 	},
@@ -89,7 +89,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		return err
 	},
 	"Settled": func(ctx context.Context, l leader.Leader) error {
-		_, err := l.Settled(ctx, commit.ID{Node: 3, Counter: 3})
+		_, err := l.ResolveTransaction(ctx, commit.ID{Node: 3, Counter: 3})
 		return err
 	},
 }
@@ -101,7 +101,7 @@ var writeCalls = map[string]func(context.Context, *shard.Data) error{
 		if err != nil {
 			return err
 		}
-		return d.WriteForwarded(ctx, shard.Sent{ID: raft.CommandID{Origin: 1, Sequence: forwarded.Add(1)}, Kind: shard.KindPut, Request: request})
+		return d.WriteForwarded(ctx, shard.Sent{ID: raft.CommandID{Gateway: 1, Sequence: forwarded.Add(1)}, Kind: shard.KindPut, Request: request})
 	},
 	"guarded Write": func(ctx context.Context, d *shard.Data) error {
 		_, err := d.Write(ctx, &shard.Guard{}, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: idOfProof})
@@ -128,7 +128,7 @@ var oracleCalls = map[string]func(context.Context, system.Leader) error{
 		_, err := l.Ask(ctx, 1, raft.Leading{}, raft.Voted{})
 		return err
 	},
-	"Prove": func(ctx context.Context, l system.Leader) error { _, _, err := l.Prove(ctx, nil); return err },
+	"Prove": func(ctx context.Context, l system.Leader) error { _, _, err := l.CheckClaims(ctx, nil); return err },
 }
 
 // everyCall checks that there is a row for each method of an interface.

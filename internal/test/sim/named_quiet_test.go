@@ -159,7 +159,7 @@ func TestQuietLeaderDoesNotRepeatABlockedCompaction(t *testing.T) {
 		c.attempt(100).prepared(shardA, shardB)
 		d := c.node(1).shards()[shardB]
 		before := d.Replica().Applied()
-		must(c.tb, meanwhile(func() (any, error) { return nil, d.SweepTo(c.ctx, rev) }))
+		must(c.tb, meanwhile(func() (any, error) { return nil, d.CompactTo(c.ctx, rev) }))
 		if n := d.Replica().Applied() - before; n > 50 {
 			c.tb.Errorf("the compaction took %d entries", n)
 		}

@@ -202,7 +202,7 @@ func TestRenewalWaitsForAFreezeOrAnAuthChange(t *testing.T) {
 			resume := c.stopApply(1)
 			defer resume()
 			blocks(c.tb, "the command", meanwhile(func() (any, error) { return propose(c.ctx, d) }))
-			renewal := blocks(c.tb, "the renewal", meanwhile(func() (int64, error) { return d.RenewAt(c.ctx, 0, id) }))
+			renewal := blocks(c.tb, "the renewal", meanwhile(func() (int64, error) { return d.Renew(c.ctx, 0, id) }))
 			resume()
 			if _, err := renewal.wait(); !errors.Is(err, want) {
 				c.tb.Errorf("got %v, want %v", err, want)

@@ -111,7 +111,7 @@ func TestReshardsDoNotKeepADeadLeaseAlive(t *testing.T) {
 			p.merging("m").commits()
 			_, err := p.router.LeaseTimeToLive(c.ctx, &pb.LeaseTimeToLiveRequest{ID: 1})
 			// With less than a second left it is not checkpointed any more, and outlives this spacing.
-			if found := p.leasesOf(1); errors.Is(err, lease.ErrNotFound) || len(found) == 1 && found[0].Aging > 0 && found[0].Aging < 2*time.Second {
+			if found := p.leasesOf(1); errors.Is(err, lease.ErrNotFound) || len(found) == 1 && found[0].Checkpoint > 0 && found[0].Checkpoint < 2*time.Second {
 				return
 			}
 			if time.Since(began) > 8*time.Second {

@@ -172,10 +172,10 @@ func TestFrozenShardStandsStill(t *testing.T) {
 			t.Errorf("put: %v", err)
 		}
 		rev := p.put(t, "a/x", "2")
-		if err := d.SweepTo(c.ctx, rev); !errors.Is(err, shard.ErrFrozen) {
+		if err := d.CompactTo(c.ctx, rev); !errors.Is(err, shard.ErrFrozen) {
 			t.Errorf("compaction: %v", err)
 		}
-		if _, err := d.PromiseAll(c.ctx, rev); err != nil {
+		if _, err := d.CloseRevisionForAll(c.ctx, rev); err != nil {
 			t.Fatal(err)
 		}
 		if d.Store().Resolved() >= between {
@@ -497,7 +497,7 @@ func TestQuietWatchSurvivesAReshard(t *testing.T) {
 		p.put(t, "b/a", "1")
 		rev := p.put(t, "b/a", "2")
 		p.compact(t, rev)
-		if err := p.local.Get(shardB).SweepTo(c.ctx, rev); err != nil {
+		if err := p.local.Get(shardB).CompactTo(c.ctx, rev); err != nil {
 			t.Fatal(err)
 		}
 		c.splitB().commits()

@@ -107,7 +107,7 @@ func (a *attempt) leader(shardID uint64) *shard.Data {
 // prepare has a shard hold the attempt's key there.
 func (a *attempt) prepare(shardID uint64) error {
 	_, err := a.leader(shardID).Take(a.c.tb.Context(), nil, &shard.Step{Patient: true, Prepare: &commit.Prepare{
-		ID: a.id, Age: a.age, Open: a.open, Home: shardA, Writes: keys.NewSet(keys.Point([]byte(a.keys[shardID]))),
+		ID: a.id, Age: a.age, Open: a.open, Primary: shardA, Writes: keys.NewSet(keys.Point([]byte(a.keys[shardID]))),
 	}})
 	return err
 }

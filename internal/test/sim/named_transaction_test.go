@@ -100,7 +100,7 @@ func TestQuestionSettlesATransaction(t *testing.T) {
 		t := c.tb
 		a := c.attempt(1)
 		a.prepared(shardA, shardB)
-		out, err := a.leader(shardA).Settled(t.Context(), a.id)
+		out, err := a.leader(shardA).ResolveTransaction(t.Context(), a.id)
 		if err != nil || out.Rev != 0 {
 			t.Fatalf("settled as %v, %v", out, err)
 		}

@@ -124,13 +124,13 @@ func TestSharedRequestRecordsEveryShard(t *testing.T) {
 				c.tb.Errorf("shard %d may change at %d, want %d", id, got, want)
 			}
 		}
-		since, _, err := oracle.Prove(c.ctx, nil)
+		since, _, err := oracle.CheckClaims(c.ctx, nil)
 		if err != nil {
 			c.tb.Fatal(err)
 		}
 		for p := range all.Portions(all.Count) {
 			deposed := raft.Leading{ShardID: p.ShardID, Term: p.Term - 1}
-			_, proved, err := oracle.Prove(c.ctx, []raft.Claim{{Leading: p.Leading, Since: since}, {Leading: deposed, Since: since}})
+			_, proved, err := oracle.CheckClaims(c.ctx, []raft.Claim{{Leading: p.Leading, Since: since}, {Leading: deposed, Since: since}})
 			if err != nil || !proved[0] || proved[1] {
 				c.tb.Errorf("shard %d: the claims of its leader and the previous one gave %v, %v", p.ShardID, proved, err)
 			}

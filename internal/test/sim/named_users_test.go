@@ -154,12 +154,12 @@ func TestUsersAreProved(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := three.router.ProveUsers(t.Context(), users); err != nil {
+		if err := three.router.ConfirmUnchanged(t.Context(), users); err != nil {
 			t.Errorf("the newest users: %v", err)
 		}
 		learn := c.forget(3)
 		one.change(t, &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: "u", Role: "r"}})
-		proved := meanwhile(func() (struct{}, error) { return struct{}{}, three.router.ProveUsers(t.Context(), users) })
+		proved := meanwhile(func() (struct{}, error) { return struct{}{}, three.router.ConfirmUnchanged(t.Context(), users) })
 		time.Sleep(500 * time.Millisecond)
 		learn()
 		if _, err := proved.wait(); !errors.Is(err, router.ErrOutdated) {
@@ -171,7 +171,7 @@ func TestUsersAreProved(t *testing.T) {
 		// What it knows needs no leader.
 		c.net.sever(around(3)...)
 		time.Sleep(5 * time.Second)
-		if err := three.router.ProveUsers(t.Context(), users); !errors.Is(err, router.ErrOutdated) {
+		if err := three.router.ConfirmUnchanged(t.Context(), users); !errors.Is(err, router.ErrOutdated) {
 			t.Errorf("users that have changed since, without a leader: %v", err)
 		}
 	})
@@ -188,7 +188,7 @@ func TestUsersThatAreNotChecked(t *testing.T) {
 		}
 		c.net.sever(around(3)...)
 		begun := time.Now()
-		if err := three.router.ProveUsers(t.Context(), users); err != nil || time.Since(begun) != 0 {
+		if err := three.router.ConfirmUnchanged(t.Context(), users); err != nil || time.Since(begun) != 0 {
 			t.Errorf("nothing to prove, but after %v: %v", time.Since(begun), err)
 		}
 	})

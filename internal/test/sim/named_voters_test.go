@@ -19,7 +19,7 @@ func (c *cluster) awaitVoters(except ...uint64) (voters []uint64) {
 	c.eventually("the system shard has its voters", func() bool {
 		state := c.records()
 		m, err := c.leader(c.ctx, shardmap.SystemShard).cluster.Replica().Members(c.ctx)
-		voters = state.Holders(shardmap.SystemShard)
+		voters = state.StoringNodes(shardmap.SystemShard)
 		wrong := slices.ContainsFunc(voters, func(node uint64) bool {
 			return m.Voters[state.ReplicaOf(shardmap.SystemShard, node)] == "" || slices.Contains(except, node)
 		})

@@ -24,7 +24,7 @@ import (
 )
 
 func repairOf(slot uint64, instance string, r *peer.Repair) peer.Joining {
-	return peer.Joining{PeerURLs: []string{address("peer", slot)}, Instance: instance, Version: system.Version, Repair: r}
+	return peer.Joining{PeerURLs: []string{address("peer", slot)}, DataDirID: instance, Version: system.Version, Repair: r}
 }
 
 // damage stops a slot's member for good, and repairs it in the background with a real data directory and many power cuts.
@@ -51,7 +51,7 @@ func (f *fleet) damage(slot uint64) datadir.Owner {
 	if err != nil {
 		c.tb.Fatal(err)
 	}
-	owner := datadir.Owner{Instance: dir.Identity().Instance, Cluster: c.newestState().Cluster.ID, Member: old.id}
+	owner := datadir.Owner{DataDirID: dir.Identity().DataDirID, Cluster: c.newestState().Cluster.ID, Member: old.id}
 	if err := errors.Join(dir.Finish(), request.Repairs.SetOwner(owner), request.Repairs.Mark("damage"), dir.Close(), c.lose(old)); err != nil {
 		c.tb.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func (f *fleet) damage(slot uint64) datadir.Owner {
 				c.tb.Errorf("%d repairs have set %v aside: %v", r.Total(), r.Aside(), err)
 				return
 			}
-			f.startAdmitted(slot, dir.Identity().Instance, dir.Identity())
+			f.startAdmitted(slot, dir.Identity().DataDirID, dir.Identity())
 			return
 		}
 	})

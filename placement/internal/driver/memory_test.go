@@ -29,7 +29,7 @@ func watch(t *testing.T, fn func(w *watched)) {
 		replicas := map[uint64]uint64{1: 1, 2: 2}
 		fn(&watched{t: t, term: 1, report: &reports.ShardReport{Id: 2, Term: 1}, state: &system.State{
 			Cluster: system.ClusterRecord{Version: system.Version}, Placement: system.PlacementRecord{Factor: 2}, Map: shardmap.FirstMap(nil),
-			Nodes:  map[uint64]system.NodeRecord{1: {ID: 1, Instance: "a"}, 2: {ID: 2, Instance: "b"}},
+			Nodes:  map[uint64]system.NodeRecord{1: {ID: 1, DataDirID: "a"}, 2: {ID: 2, DataDirID: "b"}},
 			System: system.ShardRecord{Replicas: replicas}, Shards: map[uint64]system.ShardRecord{2: {ID: 2, Replicas: replicas}},
 		}})
 	})

@@ -18,7 +18,7 @@ func healthy() Survey {
 		System: system.ShardRecord{ID: 1, Replicas: map[uint64]uint64{}}, Shards: map[uint64]system.ShardRecord{2: {ID: 2, Replicas: map[uint64]uint64{}}},
 	}}
 	for n := uint64(1); n <= 5; n++ {
-		s.State.Nodes[n] = system.NodeRecord{ID: n, Name: fmt.Sprint("n", n), Instance: "i"}
+		s.State.Nodes[n] = system.NodeRecord{ID: n, Name: fmt.Sprint("n", n), DataDirID: "i"}
 		s.Probes[n] = Probe{Replicas: map[uint64]Replica{}}
 		hold(s, 1, n, 1, 2, 3, 4, 5)
 		if n <= 3 {
@@ -95,7 +95,7 @@ func TestCheck(t *testing.T) {
 
 func TestReplacedMemberIsAwaited(t *testing.T) {
 	s := healthy()
-	s.State.Nodes[3] = system.NodeRecord{ID: 3, Name: "n3-replaced", Instance: "i", Leaving: true, Replaced: true}
+	s.State.Nodes[3] = system.NodeRecord{ID: 3, Name: "n3-replaced", DataDirID: "i", Leaving: true, Replaced: true}
 	down(3)(s)
 	if text := Check(s, nil).String(); strings.Contains(text, "get n3") || !strings.Contains(text, "are restored") {
 		t.Error(text)

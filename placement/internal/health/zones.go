@@ -25,7 +25,7 @@ func ZoneRisks(state *system.State) []*latchkeyv1.Finding {
 	var risks findings
 	for _, zone := range slices.SortedFunc(maps.Keys(zones), natural.Compare) {
 		for _, shard := range shardIDs(state) {
-			voters := state.Holders(shard)
+			voters := state.StoringNodes(shard)
 			inside := namesOf(state, among(voters, zones[zone]))
 			if len(inside) == 0 || len(voters)-len(inside) >= quorum(voters) {
 				continue

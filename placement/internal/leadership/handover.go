@@ -65,7 +65,7 @@ func (p *Policy) Yield(ctx context.Context, shardID uint64) {
 	}
 	// No voter on a staying node took over. Leaving nodes decline offers, but one must lead until its replica has moved.
 	state := p.c.State()
-	for _, node := range state.Holders(shardID) {
+	for _, node := range state.StoringNodes(shardID) {
 		replica := p.c.Members.ReplicaOf(shardID, node)
 		if _, ok := r.Follows(replica); ok && state.Nodes[node].Leaving && r.Transfer(replica) == nil {
 			return

@@ -44,7 +44,7 @@ type record struct{ Record }
 func (record) State() *system.State {
 	return &system.State{
 		Cluster: system.ClusterRecord{Version: system.Version, Members: 1},
-		Nodes:   map[uint64]system.NodeRecord{11: {ID: 11, Instance: "a"}, 12: {ID: 12, Instance: "b"}},
+		Nodes:   map[uint64]system.NodeRecord{11: {ID: 11, DataDirID: "a"}, 12: {ID: 12, DataDirID: "b"}},
 		Shards:  map[uint64]system.ShardRecord{2: {ID: 2, Replicas: map[uint64]uint64{1: 11, 2: 12}}},
 	}
 }
@@ -91,7 +91,7 @@ type leaving struct {
 func (r *leaving) State() *system.State {
 	s := r.record.State()
 	s.System = system.ShardRecord{ID: shardmap.SystemShard, Replicas: map[uint64]uint64{1: 11, 2: 12}}
-	s.Nodes[12] = system.NodeRecord{ID: 12, Instance: "b", Leaving: true}
+	s.Nodes[12] = system.NodeRecord{ID: 12, DataDirID: "b", Leaving: true}
 	return s
 }
 

@@ -30,7 +30,7 @@ func (s *Set) publishLocked(state *system.State) {
 	if s.partial(state) {
 		s.publishPartialLocked(state)
 		l := s.Layout()
-		if !s.withdrawsLocked() && !slices.ContainsFunc(l.State.Map, func(p shardmap.Piece) bool { return l.Shards[p.Shard] == nil }) {
+		if !s.withdrawsLocked() && !slices.ContainsFunc(l.State.Map, func(p shardmap.Span) bool { return l.Shards[p.Shard] == nil }) {
 			s.reduced.Store(false)
 		}
 		return
@@ -95,7 +95,7 @@ func (s *Set) publishPartialLocked(state *system.State) {
 // about to be activated. It waits for one election timeout at most, and then reaches them on other nodes.
 // s.mu must be held.
 func (s *Set) awaitsTargetsLocked(old, state *system.State) bool {
-	awaited := slices.ContainsFunc(state.Map, func(p shardmap.Piece) bool {
+	awaited := slices.ContainsFunc(state.Map, func(p shardmap.Span) bool {
 		d := s.Get(p.Shard)
 		return !old.Active(p.Shard) && d != nil && !d.Shape().HasShape() && state.Shards[p.Shard].Born[d.Replica().ReplicaID()] != 0
 	})

@@ -51,7 +51,7 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 // led reports whether the node serves from its replicas of all shards that it holds, and these have leaders.
 func (s *Set) led(state *system.State) bool {
 	for id := range state.Shards {
-		if !state.Active(id) || s.Layout().Withdrawn(id) || !slices.Contains(state.Holders(id), s.c.Self) {
+		if !state.Active(id) || s.Layout().Withdrawn(id) || !slices.Contains(state.StoringNodes(id), s.c.Self) {
 			continue
 		}
 		if d := s.Serving()[id]; d == nil || !hasLeader(d.Replica()) || !d.Replica().Recovered() {
@@ -73,7 +73,7 @@ func (s *Set) AwaitServing(ctx context.Context) error {
 		state, _ := s.c.State()
 		all := true
 		for id := range state.Shards {
-			if !state.Active(id) || s.Serving()[id] != nil || !slices.Contains(state.Holders(id), s.c.Self) {
+			if !state.Active(id) || s.Serving()[id] != nil || !slices.Contains(state.StoringNodes(id), s.c.Self) {
 				continue
 			}
 			if d := s.Get(id); d == nil || hasLeader(d.Replica()) {
@@ -165,7 +165,7 @@ func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State)
 	defer cancel()
 	// The revision comes first: no node serves clients before the shard has its shape.
 	if rev := state.Cluster.FirstRevision; rev > 0 {
-		err = d.SweepTo(ctx, rev)
+		err = d.CompactTo(ctx, rev)
 	}
 	if err == nil {
 		err = d.GiveShape(ctx, shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(r.ShardID())})

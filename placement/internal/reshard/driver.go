@@ -103,7 +103,7 @@ func (d *Driver) supervise(state *system.State) bool {
 	case d.c.Cluster.IsOracle() && time.Since(d.beatAt) > d.c.Timeout:
 		d.abortLater(rec.ID, "the node that copied the data has stopped responding")
 	default:
-		if err := d.checkHolders(state, rec.Sources); err != nil {
+		if err := d.checkSpaceOfNodes(state, rec.Sources); err != nil {
 			d.abortLater(rec.ID, err.Error())
 		}
 	}

@@ -40,7 +40,7 @@ func (c *copier) leaseCopies(state *system.State, id int64) ([]*reshardcmd.Lease
 				return nil, fmt.Errorf("lease %x is registered for an unknown shard: %v", id, table.Registered(id))
 			}
 			record = &reshardcmd.Lease{
-				Id: id, Incarnation: rec.Incarnation, Ttl: rec.TTL, AgingNanos: int64(rec.Aging), Expired: rec.Ending,
+				Id: id, Incarnation: rec.Incarnation, Ttl: rec.TTL, AgingNanos: int64(rec.Checkpoint), Expired: rec.Ending,
 				Registered: slices.DeleteFunc(registered, func(shardID uint64) bool { return slices.Contains(c.w.plan.Sources, shardID) }),
 			}
 		}
