@@ -20,8 +20,8 @@ type staleNode struct {
 	*node
 
 	// stale is the alarm that the cluster has disarmed, and swept the bytes that it has freed.
-	stale atomic.Int32
-	swept atomic.Int64
+	stale               atomic.Int32
+	physicallyCompacted atomic.Int64
 	// partitioned makes barriers time out.
 	partitioned atomic.Bool
 	barriers    atomic.Int64
@@ -43,7 +43,7 @@ func (l *staleNode) Alarms() []*pb.AlarmMember {
 	return l.node.Alarms()
 }
 
-func (l *staleNode) DBSize() int64 { return l.node.DBSize() + l.swept.Load() }
+func (l *staleNode) DBSize() int64 { return l.node.DBSize() + l.physicallyCompacted.Load() }
 
 func (l *staleNode) ConfirmAlarms(context.Context) error {
 	l.barriers.Add(1)
@@ -56,7 +56,7 @@ func (l *staleNode) ConfirmAlarms(context.Context) error {
 
 func (l *staleNode) ConfirmSize(context.Context) error {
 	l.barriers.Add(1)
-	l.swept.Store(0)
+	l.physicallyCompacted.Store(0)
 	return nil
 }
 
@@ -119,7 +119,7 @@ func TestQuotaAtAStaleNode(t *testing.T) {
 	r, l := startStale(t, quota)
 	lag := func() {
 		l.stale.Store(int32(pb.AlarmType_NOSPACE))
-		l.swept.Store(quota)
+		l.physicallyCompacted.Store(quota)
 	}
 	put := func(bytes int) error {
 		return failure(r.kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, bytes)}))

@@ -242,7 +242,7 @@ func (n *node) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Compac
 		return nil, err
 	}
 	for done := false; !done; {
-		if done, err = n.store.Sweep(1000); err != nil {
+		if done, err = n.store.CompactPhysically(1000); err != nil {
 			return nil, err
 		}
 	}

@@ -114,7 +114,7 @@ func (k *Keyspace) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (t
 		ttl, read, err = k.router.LeaseRenewAhead(ctx, id, key)
 		return read, err
 	})
-	guarded := func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	safe := func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		if err := k.trusted(ctx, router.Single, false); err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func (k *Keyspace) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (t
 	}
 	return ttl, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 		return readAsCaller(ctx, k, func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-			return metered(ctx, k.budgets, guarded, r)
+			return metered(ctx, k.budgets, safe, r)
 		}, r)
 	}, err
 }

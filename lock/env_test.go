@@ -176,7 +176,7 @@ func startRouter(t *testing.T, m shardmap.Map, applied shard.Observer) (_ *route
 		shards[p.Shard] = d
 		caller := raft.Caller[*shard.Data]{Replica: d.Replica(), Here: d}
 		check(t, caller.Again(t.Context(), func(ctx context.Context, d *shard.Data) error {
-			return d.GiveShape(ctx, shard.Shape{Ordered: len(m) > 1, Owned: m.Owned(p.Shard)})
+			return d.GiveDescriptor(ctx, shard.Descriptor{Ordered: len(m) > 1, Owned: m.Owned(p.Shard)})
 		}))
 	}
 	r := router.New(router.Config{
@@ -329,13 +329,13 @@ func (e *env) counted(resp *pb.RangeResponse, err error) (*pb.RangeResponse, err
 // commandCount is a shard.Observer that counts commands.
 type commandCount struct{ atomic.Int64 }
 
-func (c *commandCount) Applied(string, bool, time.Duration) { c.Add(1) }
-func (*commandCount) LeaseGranted(int64)                    {}
-func (*commandCount) LeasesEnded(int, int)                  {}
-func (*commandCount) LeaseRenewed()                         {}
-func (*commandCount) LeaseExpired(int64, bool)              {}
-func (*commandCount) KeyDetached(int64, []byte, int64)      {}
-func (*commandCount) Swept(time.Duration, time.Duration)    {}
+func (c *commandCount) Applied(string, bool, time.Duration)            { c.Add(1) }
+func (*commandCount) LeaseGranted(int64)                               {}
+func (*commandCount) LeasesEnded(int, int)                             {}
+func (*commandCount) LeaseRenewed()                                    {}
+func (*commandCount) LeaseExpired(int64, bool)                         {}
+func (*commandCount) KeyDetached(int64, []byte, int64)                 {}
+func (*commandCount) PhysicallyCompacted(time.Duration, time.Duration) {}
 
 func (e *env) grant(ids ...int64) {
 	e.t.Helper()

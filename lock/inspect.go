@@ -16,8 +16,8 @@ type Queue struct {
 	Revision int64
 	// Entries are in order: the holders, then the others.
 	Entries []Standing
-	// Delayed is the guard of a holder that was lost, while it keeps the others waiting; nil
-	// else. Its lease tells for how long.
+	// Delayed is the lock-delay key of an expired holder while it blocks the waiters, and otherwise
+	// nil. Its lease tells for how long.
 	Delayed *EntryRef
 	// Minimum is the oldest hold key that keeps the lock, or a share of it, after its holder has ended. It may be nil.
 	Minimum *EntryRef

@@ -100,7 +100,7 @@ func TestW01DeleteAtCompaction(t *testing.T) {
 	if err := e.compact(rev + 1); err != nil {
 		t.Fatal(err)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	for i, prefix := range []bool{false, true} {
 		g := e.s.NewGroup()
 		o := WatchOptions{Key: []byte("k"), Start: rev + 1, PrevKV: true}
@@ -185,7 +185,7 @@ func TestW03SlowWatchers(t *testing.T) {
 	if err := e.compact(e.s.Rev()); err != nil {
 		t.Fatal(err)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	for i := range 1000 {
 		e.put(fmt.Sprint("p/", i%100), value)
 	}
@@ -304,7 +304,7 @@ func TestW11PrevKVAfterCompaction(t *testing.T) {
 	if err := e.compact(e.s.Rev()); err != nil {
 		t.Fatal(err)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	equal(t, "watch", drain(t, g), "1: PUT x@3 (was "+long+"@2) header 3\n2: PUT x@3 header 3\n"+
 		"1: DELETE x@4 (was 2@3) header 4\n2: DELETE x@4 header 4\n1: PUT x@5 header 5\n2: PUT x@5 header 5\n")
 }
@@ -401,7 +401,7 @@ func TestW21CaughtUpWatcher(t *testing.T) {
 	if err := e.compact(e.s.Rev()); err != nil {
 		t.Fatal(err)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	e.put("k", "v")
 	equal(t, "watch", drain(t, g), "1: PUT k@102 header 102\n")
 }
@@ -427,7 +427,7 @@ func TestT03DeleteAndRecreate(t *testing.T) {
 		t.Fatal(err)
 	}
 	want()
-	e.sweepAll()
+	e.compactAllPhysically()
 	want()
 	g := e.s.NewGroup()
 	g.Add(1, WatchOptions{Key: []byte("b"), Start: 3, PrevKV: true})
@@ -627,7 +627,7 @@ func TestO07RevisionsStay(t *testing.T) {
 	if err := e.compact(3); err != nil {
 		t.Fatal(err)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	if err := e.db.LogData(nil, pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
@@ -741,7 +741,7 @@ func TestStream(t *testing.T) {
 		if err := e.compact(26); err != nil && !errors.Is(err, ErrCompacted) {
 			return err
 		}
-		e.sweepAll()
+		e.compactAllPhysically()
 		if r.Header != nil && (r.Header.Revision != 26 || r.Count != 25 || r.More) {
 			t.Errorf("last chunk: %v", r)
 		}
@@ -759,7 +759,7 @@ func TestStream(t *testing.T) {
 		if err := e.compact(e.s.Rev()); err != nil {
 			return err
 		}
-		if done, err := e.s.Sweep(1000); done || err != nil {
+		if done, err := e.s.CompactPhysically(1000); done || err != nil {
 			t.Errorf("swept under an open view: %v, %v", done, err)
 		}
 		return nil
@@ -777,7 +777,7 @@ func TestStream(t *testing.T) {
 			if err := e.compact(e.s.Rev()); err != nil {
 				return err
 			}
-			e.sweepAll()
+			e.compactAllPhysically()
 			return nil
 		})
 		if !errors.Is(err, ErrCompacted) || chunks > 1 {
@@ -855,8 +855,8 @@ func TestHashIsOfOneRevision(t *testing.T) {
 		if err := e.compact(compacted); err != nil {
 			t.Fatal(err)
 		}
-		for _, sweep := range []func(){func() {}, e.sweepAll} {
-			sweep()
+		for _, compactPhysically := range []func(){func() {}, e.compactAllPhysically} {
+			compactPhysically()
 			for rev := compacted; rev <= e.s.Rev(); rev++ {
 				if sum, _ := hash(rev); sum != before[rev] {
 					t.Errorf("at %d, compacted at %d: %x, before %x", rev, compacted, sum, before[rev])
@@ -877,7 +877,7 @@ func TestHashes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a.sweepAll()
+	a.compactAllPhysically()
 	va, vb := a.s.View(), b.s.View()
 	defer va.Close()
 	defer vb.Close()
@@ -913,7 +913,7 @@ func TestCorruptData(t *testing.T) {
 	for name, set := range map[string][2][]byte{
 		"meta":     {l.meta(metaApplied), []byte("short")},
 		"rev":      {l.meta(metaApplied), applied{rev: 1, compact: 5}.encode()},
-		"swept":    {l.meta(metaSwept), swept{rev: 9}.encode()},
+		"swept":    {l.meta(metaPhysicallyCompacted), physicallyCompacted{rev: 9}.encode()},
 		"key":      {append(l.start(spaceVersions), "no terminator"...), {kindTombstone}},
 		"record":   {l.appendVersion(nil, []byte("k"), 2, 0), {kindPut, 0xff}},
 		"revision": {l.appendVersion(nil, []byte("k"), 99, 0), {kindTombstone}},

@@ -46,7 +46,7 @@ func TestConcurrent(t *testing.T) {
 		})
 	}
 	start(1, func(*rand.Rand) error {
-		_, err := e.s.Sweep(10)
+		_, err := e.s.CompactPhysically(10)
 		return err
 	})
 	for i := range uint64(2) {
@@ -73,7 +73,7 @@ func TestConcurrent(t *testing.T) {
 	if h := &e.s.hub; len(h.groups) != 0 || h.synced != 0 {
 		t.Errorf("%d groups, %d watchers left", len(h.groups), h.synced)
 	}
-	e.sweepAll()
+	e.compactAllPhysically()
 	if pins := e.s.state.Load().epoch.pins.Load(); pins != 0 {
 		t.Errorf("%d pins left", pins)
 	}

@@ -76,7 +76,7 @@ func (x *crashMachine) crash(t *rapid.T) {
 	v.Close()
 
 	// The recovered store can finish an interrupted sweep and continue its revisions.
-	e.sweepAll()
+	e.compactAllPhysically()
 	retained, live := m.sizes()
 	v = e.s.View()
 	if v.Size() != retained || v.LiveSize() != live {
@@ -118,7 +118,7 @@ func TestCrash(t *testing.T) {
 		}()
 		t.Repeat(map[string]func(*rapid.T){
 			"put": x.put, "put again": x.put, "delete": x.delete, "txn": x.transact, "compact": x.compactSome,
-			"publish": x.publish, "publish again": x.publish, "sweep": x.sweepSome, "sync": x.sync, "flush": x.flush, "crash": x.crash,
+			"publish": x.publish, "publish again": x.publish, "sweep": x.compactSomePhysically, "sync": x.sync, "flush": x.flush, "crash": x.crash,
 		})
 	})
 }

@@ -3,7 +3,7 @@
 //
 // The package starts no goroutine, reads no clock or randomness, and knows nothing of Raft.
 // The caller validates requests, applies commands from one goroutine, owns the Pebble batch,
-// reports which leases exist, and schedules physical compaction (Sweep).
+// reports which leases exist, and schedules physical compaction (CompactPhysically).
 //
 // # Usage
 //
@@ -29,13 +29,13 @@
 //	h | revision | sub | n              ->  length, key, length, key …
 //	a | …                               ->  the journal of short-lived keys (docs/design/journal.md)
 //	m | "applied"                       ->  revision, compaction, bytes added
-//	m | "swept"                         ->  swept up to, bytes removed
+//	m | "swept"                         ->  physically compacted up to, bytes removed
 //	m | "base"                          ->  revision of the newest compacted change
 //	t | transaction                     ->  bound, shared key locks, exclusive key locks
 //	d | t | sequence                    ->  recent changes to those (internal/format/delta)
 //
 // A key's versions are adjacent, newest first, so reading it at any revision takes one seek.
-// The history index lists changes in order, up to 128 per entry, for watchers and Sweep.
+// The history index lists changes in order, up to 128 per entry, for watchers and CompactPhysically.
 //
 // In memory, as copy-on-write B-trees:
 //
@@ -50,7 +50,7 @@
 // The store's revision only grows, and only Insert writes at or below it, to locked keys. Each
 // revision belongs to one command, whose changes are published together.
 //
-// Reads at or above the compaction revision behave as if nothing had been removed. Sweep
+// Reads at or above the compaction revision behave as if nothing had been removed. CompactPhysically
 // removes only superseded versions and tombstones below that revision, and never a version
 // that an open View may read.
 //

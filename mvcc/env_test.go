@@ -171,11 +171,11 @@ func (e *env) compact(rev int64) (err error) {
 	return err
 }
 
-// sweepAll sweeps until nothing is left.
-func (e *env) sweepAll() {
+// compactAllPhysically sweeps until nothing is left.
+func (e *env) compactAllPhysically() {
 	e.t.Helper()
 	for {
-		done, err := e.s.Sweep(3)
+		done, err := e.s.CompactPhysically(3)
 		if err != nil {
 			e.t.Fatalf("sweep: %v", err)
 		}

@@ -21,11 +21,11 @@ func (e *eraser) add(key []byte) {
 }
 
 // flush deletes the collected records. It uses one range deletion if they are many, or if three or more point deletions
-// would grow the batch beyond maxSweepBytes.
+// would grow the batch beyond maxCompactionBytes.
 func (e *eraser) flush() error {
 	n := e.n
 	e.n = 0
-	if n == len(e.keys) || n > 2 && e.batch.Len()+n*len(e.keys[0]) > maxSweepBytes {
+	if n == len(e.keys) || n > 2 && e.batch.Len()+n*len(e.keys[0]) > maxCompactionBytes {
 		return e.batch.DeleteRange(e.keys[0], append(e.keys[n-1], 0), nil)
 	}
 	for _, key := range e.keys[:n] {

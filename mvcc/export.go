@@ -13,7 +13,7 @@ import (
 // otherwise keep Pebble from freeing old tables.
 const exportStep = 10_000
 
-// Export copies a live store for a split or merge: first its keys, then its history in rounds. It keeps Sweep from
+// Export copies a live store for a split or merge: first its keys, then its history in rounds. It keeps CompactPhysically from
 // removing versions that it has yet to read. It is not safe for concurrent use.
 //
 // Its methods return ErrReplaced if a snapshot has replaced the store; what they emitted is then invalid.
@@ -81,7 +81,7 @@ func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) err
 			return err
 		}
 	}
-	// Switch to a newer view if possible, so that Sweep can remove the history that is already exported.
+	// Switch to a newer view if possible, so that CompactPhysically can remove the history that is already exported.
 	now := e.v.s.View()
 	if now.compact <= e.next && now.st.generation == e.v.st.generation {
 		e.v, now = now, e.v

@@ -67,7 +67,7 @@ func TestMissingVersion(t *testing.T) {
 	if err := e.compact(4); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := e.s.Sweep(100); !errors.Is(err, ErrCorrupt) {
+	if _, err := e.s.CompactPhysically(100); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("sweep: %v", err)
 	}
 }

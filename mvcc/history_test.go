@@ -27,7 +27,7 @@ func (e *env) entries(t *testing.T) (n int) {
 }
 
 // TestManyChangesOfOneCommand deletes more keys than fit into one history entry, and checks watches,
-// historical reads and Sweep.
+// historical reads and CompactPhysically.
 func TestManyChangesOfOneCommand(t *testing.T) {
 	e := newEnv(t, vfs.NewMem())
 	defer e.close()
@@ -88,7 +88,7 @@ func TestManyChangesOfOneCommand(t *testing.T) {
 	// Each pass ends after an entry, and each step reads the versions of one change.
 	steps := 0
 	for done := false; !done; steps++ {
-		if done, err = e.s.Sweep(1); err != nil || steps > 2*n {
+		if done, err = e.s.CompactPhysically(1); err != nil || steps > 2*n {
 			t.Fatal(steps, err)
 		}
 	}

@@ -82,7 +82,7 @@ func runReplica(t *testing.T, seed uint64, journaled bool) *randomReplica {
 			r.observeWatch()
 		}
 		if r.common.IntN(6) == 0 {
-			r.e.sweepAll()
+			r.e.compactAllPhysically()
 			r.record("size", r.e.s.Size())
 		}
 	}
@@ -100,7 +100,7 @@ func (r *randomReplica) revBetween(low, high int64) int64 {
 	return low + r.common.Int64N(high-low+1)
 }
 
-// applyCommands applies count commands in batches of random sizes, with steps of Sweep in between.
+// applyCommands applies count commands in batches of random sizes, with steps of CompactPhysically in between.
 func (r *randomReplica) applyCommands(count int) {
 	for count > 0 {
 		n := 1 + r.local.IntN(count)
@@ -112,7 +112,7 @@ func (r *randomReplica) applyCommands(count int) {
 			}
 		})
 		for range r.local.IntN(3) {
-			_, err := r.e.s.Sweep(1 + r.local.IntN(8))
+			_, err := r.e.s.CompactPhysically(1 + r.local.IntN(8))
 			mustSucceed(r.t, err)
 		}
 	}

@@ -165,7 +165,7 @@ func (j *journal) scanBlocks(s *journalScan, end int64, fn func(*journalChange) 
 // segment finds the first segment that ends at or after rev. It returns its last revision, and whether it has a key in span.
 func (j *journal) segment(rev int64, span keys.Span) (end int64, matches bool, err error) {
 	if rev <= j.sealed && j.sealed > 0 {
-		// Fall back to the open segment if there is no index: Sweep has then removed the sealed segments, so no reader needs them.
+		// Fall back to the open segment if there is no index: CompactPhysically has then removed the sealed segments, so no reader needs them.
 		if end, matches, err = j.sealedSegment(rev, span); err != nil || end != 0 && end <= j.sealed {
 			return end, matches, err
 		}

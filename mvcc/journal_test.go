@@ -129,7 +129,7 @@ func observeRun(t *testing.T, seed uint64, journaled bool) (seen []string) {
 		old, export := e.s.View(), e.s.Export(0, 1)
 		for range 1 + r.IntN(5) {
 			seen = append(seen, churn(t, e, r, journaled)...)
-			_, err := e.s.Sweep(1 + r.IntN(8))
+			_, err := e.s.CompactPhysically(1 + r.IntN(8))
 			mustSucceed(t, err)
 			v := e.s.View()
 			seen = append(seen, observeView(t, v, r)...)
@@ -145,7 +145,7 @@ func observeRun(t *testing.T, seed uint64, journaled bool) (seen []string) {
 		seen = append(seen, replayEvents(t, e.s, WatchOptions{Key: key, End: end, Start: max(e.s.Compacted(), 1) + r.Int64N(3) - 1, PrevKV: true, SubRevisions: true})...)
 		switch r.IntN(5) {
 		case 0:
-			e.sweepAll()
+			e.compactAllPhysically()
 			seen = append(seen, fmt.Sprint("size ", e.s.Size()))
 		case 1:
 			e.s.BeginReload()
@@ -157,11 +157,11 @@ func observeRun(t *testing.T, seed uint64, journaled bool) (seen []string) {
 	}
 	e.put("last", "")
 	mustSucceed(t, e.compact(e.s.Rev()))
-	e.sweepAll()
+	e.compactAllPhysically()
 	iter, err := e.db.NewIter(&pebble.IterOptions{LowerBound: e.s.layout.start(spaceJournal), UpperBound: e.s.layout.start(spaceJournal + 1)})
 	mustSucceed(t, err)
 	defer iter.Close()
-	return append(seen, fmt.Sprint("left ", iter.First(), e.s.Size(), e.s.counters.swept.Load()))
+	return append(seen, fmt.Sprint("left ", iter.First(), e.s.Size(), e.s.counters.physicallyCompacted.Load()))
 }
 
 func TestJournalIsInvisible(t *testing.T) {
@@ -306,7 +306,7 @@ func TestSmallCompactionsFreeTheJournalsTables(t *testing.T) {
 		mustSucceed(t, err)
 		for rev := int64(100); rev <= 800; rev += 100 {
 			mustSucceed(t, e.compact(rev))
-			e.sweepAll()
+			e.compactAllPhysically()
 			mustSucceed(t, db.Flush())
 			synctest.Wait()
 		}

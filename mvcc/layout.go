@@ -200,14 +200,14 @@ func uvarintLen(v uint64) int {
 
 func varintLen(v int64) int { return uvarintLen(uint64(v)<<1 ^ uint64(v>>63)) }
 
-// The names of the meta records. Sweep writes metaSwept and metaJournalSwept, and the Writer writes the others, so
+// The names of the meta records. CompactPhysically writes metaPhysicallyCompacted and metaJournalCompacted, and the Writer writes the others, so
 // neither overwrites the other's counters.
 const (
-	metaApplied      = "applied"
-	metaSwept        = "swept"
-	metaBase         = "base"
-	metaJournal      = "journal"
-	metaJournalSwept = "journal-swept"
+	metaApplied             = "applied"
+	metaPhysicallyCompacted = "swept"
+	metaBase                = "base"
+	metaJournal             = "journal"
+	metaJournalCompacted    = "journal-swept"
 )
 
 // applied is the meta record that the Writer maintains.
@@ -221,9 +221,9 @@ type applied struct {
 	added int64
 }
 
-// swept is the meta record of Sweep's progress.
-type swept struct {
-	// rev is the compaction revision up to which Sweep is done.
+// physicallyCompacted is the meta record of CompactPhysically's progress.
+type physicallyCompacted struct {
+	// rev is the compaction revision up to which CompactPhysically is done.
 	// Invariant: rev <= applied.compact.
 	rev int64
 	// removed is the logical size in bytes of all versions removed.
@@ -237,7 +237,7 @@ func (a applied) encode() []byte {
 	return keys.AppendInt64(b, a.added)
 }
 
-func (s swept) encode() []byte {
+func (s physicallyCompacted) encode() []byte {
 	return keys.AppendInt64(keys.AppendInt64(nil, s.rev), s.removed)
 }
 

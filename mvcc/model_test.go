@@ -421,10 +421,10 @@ func (x *machine) hash(t *rapid.T, rev int64) (sums [2]uint32) {
 	return sums
 }
 
-func (x *machine) sweepSome(t *rapid.T) {
+func (x *machine) compactSomePhysically(t *rapid.T) {
 	rev := rapid.Int64Range(max(x.pubComp, 1), min(x.published.rev, x.s.ResolvedOf())).Draw(t, "hash revision")
 	before := x.hash(t, rev)
-	if _, err := x.s.Sweep(rapid.IntRange(1, 5).Draw(t, "limit")); err != nil {
+	if _, err := x.s.CompactPhysically(rapid.IntRange(1, 5).Draw(t, "limit")); err != nil {
 		t.Fatalf("sweep: %v", err)
 	}
 	if after := x.hash(t, rev); after != before {
@@ -470,14 +470,14 @@ func (x *machine) check(t *rapid.T) {
 	for len(x.held) > 0 {
 		x.release(t)
 	}
-	x.sweepAll()
+	x.compactAllPhysically()
 	retained, live := x.m.sizes()
 	v := x.s.View()
 	defer v.Close()
 	if v.Size() != retained || v.LiveSize() != live || v.Len() != len(x.published.kvs) || x.s.Size() != retained {
 		t.Fatalf("size %d, live %d, %d keys, want %d, %d and %d", v.Size(), v.LiveSize(), v.Len(), retained, live, len(x.published.kvs))
 	}
-	if !x.s.SweepDone(x.m.compact) {
+	if !x.s.PhysicalCompactionDone(x.m.compact) {
 		t.Fatalf("sweep of %d not done", x.m.compact)
 	}
 }
@@ -513,7 +513,7 @@ func checkMachine(t *rapid.T) {
 	t.Repeat(map[string]func(*rapid.T){
 		"put": x.put, "put again": x.put, "delete": x.delete, "delete keys": x.deleteKeys, "txn": x.transact, "txn again": x.transact,
 		"compact": x.compactSome, "publish": x.publish, "publish again": x.publish, "range": x.rangeNow, "range again": x.rangeNow,
-		"stream": x.stream, "read txn": x.readTxn, "hold": x.hold, "release": x.release, "sweep": x.sweepSome, "reopen": x.reopen,
+		"stream": x.stream, "read txn": x.readTxn, "hold": x.hold, "release": x.release, "sweep": x.compactSomePhysically, "reopen": x.reopen,
 		"check": x.check,
 	})
 }

@@ -26,11 +26,11 @@ func TestBatchesAreBoundedByBytes(t *testing.T) {
 	if err := e.compact(e.put("k", "v")); err != nil {
 		t.Fatal(err)
 	}
-	if done, err := e.s.Sweep(1000); done || err != nil {
+	if done, err := e.s.CompactPhysically(1000); done || err != nil {
 		t.Errorf("one batch removed all versions: %v", err)
 	}
-	e.sweepAll()
-	if got := e.s.Stats().Swept; got != 2*count {
+	e.compactAllPhysically()
+	if got := e.s.Stats().PhysicallyCompacted; got != 2*count {
 		t.Errorf("%d versions were removed, want %d", got, 2*count)
 	}
 }

@@ -45,7 +45,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 						t.Fatal(err)
 					}
 					for range 10 {
-						if _, err := e.s.Sweep(1000); err != nil {
+						if _, err := e.s.CompactPhysically(1000); err != nil {
 							t.Fatal(err)
 						}
 					}
@@ -76,8 +76,8 @@ func TestCompactionBehindAHold(t *testing.T) {
 					t.Errorf("got %q, want %q", got, want)
 				}
 				// No history is pinned any more.
-				e.sweepAll()
-				if !e.s.SweepDone(last) {
+				e.compactAllPhysically()
+				if !e.s.PhysicalCompactionDone(last) {
 					t.Error("history is kept for a watcher that has read it")
 				}
 			})
@@ -113,7 +113,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 10 {
-			if _, err := e.s.Sweep(1000); err != nil {
+			if _, err := e.s.CompactPhysically(1000); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -148,7 +148,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 	}
 	last := e.put("x", "")
 	compact(last)
-	if !e.s.SweepDone(last) {
+	if !e.s.PhysicalCompactionDone(last) {
 		t.Error("history is kept for a watcher that has read it")
 	}
 }

@@ -33,9 +33,9 @@ func (r *Restorer) Put(b *pebble.Batch, kv *mvccpb.KeyValue) error {
 // most rev. The changes before compact are unknown, so a watch from an earlier revision is canceled.
 func (r *Restorer) Finish(b *pebble.Batch, rev, compact int64) error {
 	for name, v := range map[string][]byte{
-		metaApplied: applied{rev: rev, compact: compact, added: r.added}.encode(),
-		metaSwept:   swept{rev: compact}.encode(),
-		metaBase:    keys.AppendInt64(nil, compact-1),
+		metaApplied:             applied{rev: rev, compact: compact, added: r.added}.encode(),
+		metaPhysicallyCompacted: physicallyCompacted{rev: compact}.encode(),
+		metaBase:                keys.AppendInt64(nil, compact-1),
 	} {
 		if err := b.Set(r.layout.meta(name), v, nil); err != nil {
 			return err

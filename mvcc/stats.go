@@ -10,8 +10,8 @@ type Stats struct {
 	// Puts, Deletes and Ranges count operations, including those in transactions. Txns counts the transactions that ran
 	// more than one operation. PutBytes is the total size of the keys and values put.
 	Puts, Deletes, Ranges, Txns, PutBytes int64
-	// Swept counts the versions that Sweep has removed.
-	Swept int64
+	// PhysicallyCompacted counts the versions that CompactPhysically has removed.
+	PhysicallyCompacted int64
 	// Lagging is the number of watchers that read history, and Queued the number of
 	// events that wait to be polled.
 	Lagging, Queued int64
@@ -21,7 +21,7 @@ type Stats struct {
 
 // counters holds the store's atomics that readers and the Writer update, mostly for Stats.
 type counters struct {
-	puts, deletes, ranges, txns, putBytes, swept atomic.Int64
+	puts, deletes, ranges, txns, putBytes, physicallyCompacted atomic.Int64
 	// scanned counts the changes and keys that lagging watchers have examined.
 	scanned atomic.Int64
 	// byCreation is set once a request could have used the creation index. Publish then builds the index.
@@ -35,7 +35,7 @@ func (s *Store) Stats() Stats {
 	stats := Stats{
 		Keys: int64(st.cur.Len()), Compacted: st.compact,
 		Puts: c.puts.Load(), Deletes: c.deletes.Load(), Ranges: c.ranges.Load(), Txns: c.txns.Load(),
-		PutBytes: c.putBytes.Load(), Swept: c.swept.Load(), KeyLocks: st.keyLocks.len(),
+		PutBytes: c.putBytes.Load(), PhysicallyCompacted: c.physicallyCompacted.Load(), KeyLocks: st.keyLocks.len(),
 	}
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()

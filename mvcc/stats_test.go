@@ -58,7 +58,7 @@ func TestStats(t *testing.T) {
 			g.Remove(1)
 		}, func() { want.Puts, want.PutBytes = 6, 11 }},
 		{"compaction", func() { fatal(t, e.compact(e.s.Rev())) }, func() { want.Compacted = e.s.Rev() }},
-		{"sweep", e.sweepAll, func() { want.Swept = 3 }},
+		{"sweep", e.compactAllPhysically, func() { want.PhysicallyCompacted = 3 }},
 	} {
 		step.do()
 		step.then()

@@ -16,7 +16,7 @@ func (v *View) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes i
 }
 
 // RangeStream is RangeChunks for an emit that waits for a client. It unpins the view while emit runs, so that a slow
-// client does not block Sweep, and closes the view when it returns. A compaction above the revision being read ends the
+// client does not block CompactPhysically, and closes the view when it returns. A compaction above the revision being read ends the
 // stream with ErrCompacted.
 func (v *View) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error {
 	defer v.Close()

@@ -18,7 +18,7 @@ const (
 
 // ScanSizes calls visit with the logical size of each stored version in a span. The key is valid during the call.
 // It calls pause after each short step, and stops at its error. It pins nothing during a pause, so it does not delay
-// Sweep, and may miss or repeat a version that changes meanwhile. It fails with ErrReplaced after a reload.
+// CompactPhysically, and may miss or repeat a version that changes meanwhile. It fails with ErrReplaced after a reload.
 func (s *Store) ScanSizes(span keys.Span, visit func(key []byte, size int64, live bool), pause func() error) error {
 	first := s.state.Load()
 	scan := sizeScan{

@@ -26,7 +26,7 @@ func TestScanSizesMatchesTheQuota(t *testing.T) {
 		e, r := memEnv(t), rand.New(rand.NewPCG(seed, 0))
 		for range 100 {
 			churn(t, e, r, seed > 0)
-			e.sweepAll()
+			e.compactAllPhysically()
 			checkScannedSizes(t, e.s)
 		}
 	}

@@ -301,7 +301,7 @@ func runWatchMachine(t *rapid.T, more func(x *watchMachine) map[string]func(*rap
 	}
 	actions := map[string]func(*rapid.T){
 		"put": x.put, "delete": x.delete, "delete keys": x.deleteKeys, "txn": x.transact, "many": x.many,
-		"compact": x.compactSome, "publish": x.publish, "publish again": x.publish, "sweep": x.sweepSome, "reload": x.reload,
+		"compact": x.compactSome, "publish": x.publish, "publish again": x.publish, "sweep": x.compactSomePhysically, "reload": x.reload,
 		"add": x.add, "add again": x.add, "add more": x.add, "remove": x.remove, "poll": x.poll, "poll again": x.poll, "drain": x.drain, "early": x.early,
 		"close group": x.closeGroup, "pace": x.pace,
 		"": func(t *rapid.T) { // runs after every action

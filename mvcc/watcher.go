@@ -112,7 +112,7 @@ type watcher struct {
 	deferred bool
 	// behind is set if the watcher may have undelivered events. Group.behind counts such watchers.
 	behind bool
-	// pin protects the watcher's history from Sweep. It is nil unless a key lock has delayed the watcher.
+	// pin protects the watcher's history from CompactPhysically. It is nil unless a key lock has delayed the watcher.
 	pin *historyPin
 
 	// set and slot locate a synced watcher in the hub. set is nil if its span is empty.

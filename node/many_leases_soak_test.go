@@ -96,7 +96,7 @@ func abreast(t *testing.T, count int64, fn func(id int64) error) {
 func (n *Node) homeOf(t *testing.T, id int64) uint64 {
 	t.Helper()
 	for shardID, d := range n.replicas.Serving() {
-		if d.Shape().Owned.Covers(keys.LeasePositions(id)) {
+		if d.Descriptor().Owned.Covers(keys.LeasePositions(id)) {
 			return shardID
 		}
 	}

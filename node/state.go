@@ -47,7 +47,7 @@ func stateOptions(fsys vfs.FS, log pebble.Logger, memory int64) *pebble.Options 
 	// and filters keep the lookup of a version from reading a block of every table.
 	options.L0CompactionThreshold = 32
 	options.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
-	// A sweep beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the sweep instead.
+	// A physical compaction beside heavy writes exceeds the default of 12, which stops every shard for seconds. A deep L0 slows the physical compaction instead.
 	options.L0StopWritesThreshold = stateStopWrites
 	return options
 }

@@ -77,8 +77,8 @@ func (h *lockHistory) write(changes int64) {
 
 func (h *lockHistory) compact(rev int64) {
 	h.apply(func(w *mvcc.Writer) { h.must(w.Compact(rev)) })
-	for !h.store.SweepDone(rev) {
-		_, err := h.store.Sweep(32768)
+	for !h.store.PhysicalCompactionDone(rev) {
+		_, err := h.store.CompactPhysically(32768)
 		h.must(err)
 	}
 }
@@ -107,14 +107,14 @@ func BenchmarkLockHistory(b *testing.B) {
 			h.store, err = mvcc.Open(h.db, []byte("r0000000100000001"))
 			h.must(err)
 			b.ReportMetric(h.cpu(func() { h.write(int64(b.N)) })/float64(b.N), "grow-us/change")
-			var sweep, write float64
+			var compactPhysically, write float64
 			changes := int64(min(b.N, perRound))
 			for round := range int64(rounds) {
-				sweep += h.cpu(func() { h.compact((round + 1) * changes) })
+				compactPhysically += h.cpu(func() { h.compact((round + 1) * changes) })
 				write += h.cpu(func() { h.write(changes) })
 			}
-			b.ReportMetric(sweep/float64(rounds*changes), "sweep-us/change")
-			b.ReportMetric((sweep+write)/float64(rounds*changes), "steady-us/change")
+			b.ReportMetric(compactPhysically/float64(rounds*changes), "sweep-us/change")
+			b.ReportMetric((compactPhysically+write)/float64(rounds*changes), "steady-us/change")
 			b.ReportMetric(float64(h.db.Metrics().DiskSpaceUsage()>>20), "disk-MiB")
 		})
 	}

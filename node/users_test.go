@@ -157,7 +157,7 @@ func TestCheckedBeforeAChange(t *testing.T) {
 	}
 	c.change(revoke)
 	for _, d := range c.node.replicas.Serving() {
-		guard := &shard.Guard{Epoch: users.Epoch}
+		guard := &shard.Precondition{Epoch: users.Epoch}
 		if _, err := d.Write(t.Context(), guard, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
 			t.Errorf("a write that was checked before: %v", err)
 		}

@@ -16,7 +16,7 @@ const gapTimeout = 50 * time.Millisecond
 // reports whether it did. A read then needs no leader. See docs/design/revisions.md#reads-of-quiet-shards.
 func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
 	s := d.replica()
-	if s == nil || now.Activity == nil || !s.Shape().Ordered || !s.led() {
+	if s == nil || now.Activity == nil || !s.Descriptor().Ordered || !s.led() {
 		return false
 	}
 	if last := now.Activity.Of(s.ShardID()); s.Resolved() < last {
@@ -29,7 +29,7 @@ func (r *Router) resolveQuiet(d dataShard, now raft.Block) bool {
 	switch {
 	case !state.Active(s.ShardID()), state.Reshard.Running && slices.Contains(state.Reshard.Sources, s.ShardID()):
 		return false
-	case s.Fence().Epoch < r.knownUsers().Epoch:
+	case s.AuthBarrier().Epoch < r.knownUsers().Epoch:
 		return false
 	case s.HeldFrom() < now.Newest:
 		// A transaction with key locks may still commit at or below this revision. Ask the leader, which also makes it propose

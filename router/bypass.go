@@ -19,7 +19,7 @@ func (r *routing) withRemotes(old *routing) *routing {
 		switch id, d := p.Shard, r.replicaOf(p.Shard); {
 		case r.shards[id] == nil:
 			r.shards[id] = r.remoteFor(old, id)
-		case d != nil && r.layout.Bypassed[id] != 0 && d.Shape().HasShape() && standIns[id] == nil:
+		case d != nil && r.layout.Bypassed[id] != 0 && d.Descriptor().HasDescriptor() && standIns[id] == nil:
 			standIns[id] = r.remoteFor(old, id)
 		}
 	}
@@ -36,7 +36,7 @@ func (r *routing) withRemotes(old *routing) *routing {
 // replica, so that watchers stay open.
 func (r *routing) remoteFor(old *routing, shardID uint64) *remoteShard {
 	bypassed, former := r.replicaOf(shardID), old.replicaOf(shardID)
-	if r.layout.Withdrawn(shardID) && former != nil && former.Shape().HasShape() {
+	if r.layout.Withdrawn(shardID) && former != nil && former.Descriptor().HasDescriptor() {
 		bypassed = former // requests in flight may still advance it
 	}
 	if d := old.shards[shardID]; d != nil {

@@ -34,7 +34,7 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 }
 
 func (r *routing) tryCompact(ctx context.Context, req *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
+	if d, err := r.whole(); err == nil && !d.Descriptor().Ordered {
 		// errMoved means that the shard has just become ordered, so the system shard must record the compaction.
 		if resp, err := r.compactUnordered(ctx, d, req); !errors.Is(err, errMoved) {
 			return resp, err
@@ -107,7 +107,7 @@ func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev 
 	defer cancel()
 	stop := context.AfterFunc(r.layout.Current, cancel)
 	defer stop()
-	err := d.AwaitSwept(ctx, rev)
+	err := d.AwaitPhysicalCompaction(ctx, rev)
 	if r.outdated() {
 		return shard.ErrFrozen
 	}
@@ -118,7 +118,7 @@ func (r *routing) awaitPhysicalCompaction(ctx context.Context, d dataShard, rev 
 // because an ordered shard rejects the command.
 func (r *Router) compactUnordered(ctx context.Context, d dataShard, req *pb.CompactionRequest) (resp *pb.CompactionResponse, err error) {
 	err = r.atLeader(ctx, d, func(ctx context.Context, l leader.Leader) error {
-		if d.Shape().Ordered {
+		if d.Descriptor().Ordered {
 			return errMoved
 		}
 		result, err := l.Write(ctx, nil, shard.KindCompact, req)

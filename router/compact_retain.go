@@ -17,7 +17,7 @@ func (r *Router) Retaining(ctx context.Context, n int64) (int64, error) {
 }
 
 func (r *routing) tryRetaining(ctx context.Context, n int64) (int64, error) {
-	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
+	if d, err := r.whole(); err == nil && !d.Descriptor().Ordered {
 		return max(d.Rev()-n, 0), nil
 	}
 	// Collect n+1 revisions. The oldest is the one to compact at.

@@ -41,7 +41,7 @@ func (h *Holding) replica(shardID uint64) (servingReplica, error) {
 	switch {
 	case rt.retired(shardID):
 		return servingReplica{}, shard.ErrFrozen
-	case d == nil || !d.Shape().HasShape() || h.r.suspect():
+	case d == nil || !d.Descriptor().HasDescriptor() || h.r.suspect():
 		return servingReplica{}, raft.ErrNotLeader
 	}
 	return servingReplica{rt, d}, nil
@@ -60,7 +60,7 @@ func (h servingReplica) status() holder.Status {
 	known := h.d.Leader()
 	s := holder.Status{
 		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()] == layout.SlowDisk,
-		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.Fence().Epoch,
+		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.AuthBarrier().Epoch,
 	}
 	if known.ReplicaID == h.d.ReplicaID() {
 		s.Leader = h.self

@@ -65,7 +65,7 @@ func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys
 	}
 	ctx, cancel := h.bounded(ctx)
 	defer cancel()
-	if ordered := h.d.Shape().Ordered; ordered && h.d.Resolved() < rev {
+	if ordered := h.d.Descriptor().Ordered; ordered && h.d.Resolved() < rev {
 		down, err := h.d.unlessDown(ctx, func(ctx context.Context) error { return h.closeRevision(ctx, h.d, rev, nil) })
 		if down {
 			err = raft.ErrNotLeader // another holder may have resolved rev

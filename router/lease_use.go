@@ -35,7 +35,7 @@ func (c *cooldown) startIfExpired(ctx context.Context) {
 
 // needsLeaseCheck reports whether the gateway has to check the leases of a command for d.
 func (a access) needsLeaseCheck(d dataShard) bool {
-	return a.users.Admin(a.id) != nil && d.Shape().Ordered
+	return a.users.Admin(a.id) != nil && d.Descriptor().Ordered
 }
 
 // checkLeases returns the commands whose caller may use their leases, and fails the others.

@@ -37,7 +37,7 @@ func (r *Router) ClusterRevision(ctx context.Context) (rev int64, err error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	err = r.reroute(ctx, func(rt *routing) error {
-		if d, err := rt.whole(); err == nil && !d.Shape().Ordered {
+		if d, err := rt.whole(); err == nil && !d.Descriptor().Ordered {
 			err := r.confirm(ctx, d)
 			rev = d.Rev()
 			return err

@@ -24,7 +24,7 @@ const scanningWrites = 2
 func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
 	m := budget.MeterOf(ctx)
 	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {
-		return l.Write(ctx, c.guard, c.kind, c.request)
+		return l.Write(ctx, c.precondition, c.kind, c.request)
 	}
 	v := d.replica().View()
 	size, heavy, err := v.EstimateWrite(ctx, AsTxn(c.request), m.Most())
@@ -48,7 +48,7 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 		}
 		defer turn.Release()
 	}
-	return l.Write(ctx, c.guard, c.kind, c.request)
+	return l.Write(ctx, c.precondition, c.kind, c.request)
 }
 
 // estimator is View.Estimate or View.EstimateWrite.

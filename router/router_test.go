@@ -107,7 +107,7 @@ func newTestCluster(t *testing.T, m shardmap.Map, leaderless bool) *testCluster 
 		}
 		caller := raft.Caller[*shard.Data]{Replica: d.Replica(), Here: d}
 		err = caller.Again(t.Context(), func(ctx context.Context, d *shard.Data) error {
-			return d.GiveShape(ctx, shard.Shape{Ordered: len(m) > 1, Owned: m.Owned(p.Shard)})
+			return d.GiveDescriptor(ctx, shard.Descriptor{Ordered: len(m) > 1, Owned: m.Owned(p.Shard)})
 		})
 		if err != nil {
 			t.Fatal(err)

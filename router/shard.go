@@ -36,10 +36,10 @@ type shardLocation interface {
 // shardStatus describes a shard without contacting another node.
 type shardStatus interface {
 	ShardID() uint64
-	Shape() *shard.Shape
-	Fence() shard.Fence
+	Descriptor() *shard.Descriptor
+	AuthBarrier() shard.AuthBarrier
 	Rev() int64
-	// reached returns the highest revision that this node has seen on a replica. The auth epoch barrier (Fence) is current
+	// reached returns the highest revision that this node has seen on a replica. The auth epoch barrier (AuthBarrier) is current
 	// as of that revision. This does not hold for Rev, which also uses shard reports.
 	reached() int64
 	Resolved() int64
@@ -92,7 +92,7 @@ type shardReader interface {
 	rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 	// Retain keeps a local replica from being deleted during a long read.
 	Retain() (release func())
-	AwaitSwept(ctx context.Context, rev int64) error
+	AwaitPhysicalCompaction(ctx context.Context, rev int64) error
 	// changesAbove returns the newest revisions above rev that changed a key, at most n, in descending order.
 	changesAbove(ctx context.Context, rev int64, n int) ([]int64, error)
 }

@@ -114,7 +114,7 @@ func (p *preparation) prepareOne(ctx context.Context, at *participant, alwaysWai
 		ID: p.id, Age: p.age, Open: p.lowWater, Primary: p.primary.ShardID(),
 		Reads: keys.NewSet(at.reads...), Writes: keys.NewSet(at.writes...), Leases: at.leases, End: p.end,
 	}}
-	result, err := p.sendStep(ctx, at.d, step, p.guard(at.leases...))
+	result, err := p.sendStep(ctx, at.d, step, p.precondition(at.leases...))
 	switch {
 	case errors.Is(err, shard.ErrAborted):
 		return errRetryAttempt

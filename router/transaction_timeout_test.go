@@ -42,7 +42,7 @@ type unreliableLeader struct {
 	p *unreliablePrimary
 }
 
-func (l unreliableLeader) Take(ctx context.Context, g *shard.Guard, step *shard.Step) (any, error) {
+func (l unreliableLeader) Take(ctx context.Context, g *shard.Precondition, step *shard.Step) (any, error) {
 	result, err := l.Leader.Take(ctx, g, step)
 	if err == nil && step.Decision != nil && !l.p.decided.Swap(true) {
 		err = l.p.respond(ctx)

@@ -26,7 +26,7 @@ func (r *routing) refresh(overdue, newest int64) {
 	calls := make(map[uint64]*closeBatch)
 	for _, d := range r.local {
 		d.ResolveWithin(r.published)
-		if d.Resolved() >= overdue || !d.Shape().Ordered || d.Frozen() || !d.led() || !d.refreshing.CompareAndSwap(false, true) {
+		if d.Resolved() >= overdue || !d.Descriptor().Ordered || d.Frozen() || !d.led() || !d.refreshing.CompareAndSwap(false, true) {
 			continue
 		}
 		node := r.remoteLeaderNode(d)

@@ -275,7 +275,7 @@ func (f *feed) pollShard() (mvcc.WatchBatch, bool, error) {
 
 // noteAuthEpoch raises the node's known auth epoch to the shard's barrier. It must follow each read of events or
 // progress, so that their receiver's permission is checked against every earlier auth change.
-func (f *feed) noteAuthEpoch() { raiseTo(&f.g.r.authEpoch, int64(f.d.Fence().Epoch)) }
+func (f *feed) noteAuthEpoch() { raiseTo(&f.g.r.authEpoch, int64(f.d.AuthBarrier().Epoch)) }
 
 // Progress returns a revision, at least the shown one, up to which Poll has returned all events of all watchers. ok is
 // false if the group is empty, or if a watcher lags, starts in the future or has ended. later means that the obstacle

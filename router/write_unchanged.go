@@ -46,7 +46,7 @@ func (r *routing) unchangedTxn(
 func comparesIn(d dataShard) func(context.Context, *pb.TxnRequest) (succeeds, known bool) {
 	return func(ctx context.Context, req *pb.TxnRequest) (succeeds, known bool) {
 		local := d.replica()
-		if local == nil || !d.Shape().Ordered {
+		if local == nil || !d.Descriptor().Ordered {
 			return false, false
 		}
 		v := local.View()
@@ -96,7 +96,7 @@ func (r *routing) unchangedDelete(
 
 // absent reports whether the local replicas have no key in span. It is false for solo and remote shards.
 func (r *routing) absent(ctx context.Context, span keys.Span) bool {
-	if d, err := r.whole(); err == nil && !d.Shape().Ordered {
+	if d, err := r.whole(); err == nil && !d.Descriptor().Ordered {
 		return false
 	}
 	parts, err := r.parts(span)

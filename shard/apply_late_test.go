@@ -36,7 +36,7 @@ func runApplier(t *testing.T, test func(applier)) {
 		b := nd.db.NewBatch()
 		defer func() { _ = b.Close() }()
 		run := nd.data.Apply(b).(*dataRun)
-		run.setShape(Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
+		run.setDescriptor(Descriptor{Owned: keys.NewSet(keys.Span{}), Ordered: true})
 		test(applier{run, t})
 	})
 }

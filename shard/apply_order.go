@@ -35,7 +35,7 @@ func revisionCount(k Kind, payload []byte) (int, error) {
 		})
 		return n, err
 	}
-	if fenced(k) || k == kindGuarded || k == kindPrepare || k == kindDecide || k == KindFreeze || k == kindLeaseUnregister {
+	if needsAuthBarrier(k) || k == kindAuthorized || k == kindPrepare || k == kindDecide || k == KindFreeze || k == kindLeaseUnregister {
 		return 1, nil
 	}
 	return 0, nil
@@ -44,7 +44,7 @@ func revisionCount(k Kind, payload []byte) (int, error) {
 // checkRevision rejects a command of an ordered shard whose revision is missing or stale. reached is the command's last
 // revision, or 0 if it needs none.
 func (r *dataRun) checkRevision(c raft.Command) (reached int64, rejected, failed error) {
-	if !r.shape.Ordered {
+	if !r.descriptor.Ordered {
 		return 0, nil, nil
 	}
 	n, err := revisionCount(Kind(c.Kind), c.Payload)
@@ -71,7 +71,7 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 	positions := &r.d.scratch.positions
 	for _, s := range spans {
 		keys.FillPositions(positions, s)
-		if !r.shape.Owned.Covers(*positions) {
+		if !r.descriptor.Owned.Covers(*positions) {
 			return false
 		}
 	}
@@ -80,61 +80,61 @@ func (r *dataRun) owns(spans []keys.Span) bool {
 
 // ownsLease reports whether this is the lease's owning shard.
 func (r *dataRun) ownsLease(id int64) bool {
-	return r.all || r.shape.Owned.Covers(keys.LeasePositions(id))
+	return r.all || r.descriptor.Owned.Covers(keys.LeasePositions(id))
 }
 
-// takeFirstShape sets the shard's descriptor, unless it has one.
-func (r *dataRun) takeFirstShape(payload []byte) error {
-	s, err := decodeShape(payload)
-	if err != nil || r.shape.HasShape() {
+// takeFirstDescriptor sets the shard's descriptor, unless it has one.
+func (r *dataRun) takeFirstDescriptor(payload []byte) error {
+	s, err := decodeDescriptor(payload)
+	if err != nil || r.descriptor.HasDescriptor() {
 		return err
 	}
-	return r.reshape(s)
+	return r.storeDescriptor(s)
 }
 
 // order switches the shard to revisions from the oracle.
 func (r *dataRun) order() (Past, error) {
 	past := Past{Rev: r.w.Rev(), Compacted: r.w.Compacted()}
-	s := r.shape
-	if s.Ordered || !s.HasShape() {
+	s := r.descriptor
+	if s.Ordered || !s.HasDescriptor() {
 		return past, nil
 	}
 	s.Ordered = true
-	return past, r.reshape(s)
+	return past, r.storeDescriptor(s)
 }
 
-func (r *dataRun) reshape(s Shape) error {
-	if err := r.batch.Set(shapeKey(r.d.prefix), appendShape(nil, s), nil); err != nil {
-		return fmt.Errorf("write shape: %w", err)
+func (r *dataRun) storeDescriptor(s Descriptor) error {
+	if err := r.batch.Set(descriptorKey(r.d.prefix), appendDescriptor(nil, s), nil); err != nil {
+		return fmt.Errorf("write descriptor: %w", err)
 	}
-	r.setShape(s)
-	r.reshaped = true
+	r.setDescriptor(s)
+	r.descriptorChanged = true
 	return nil
 }
 
-// setShape sets the run's descriptor. A shard without a descriptor owns all keys, because old single-shard releases
+// setDescriptor sets the run's descriptor. A shard without a descriptor owns all keys, because old single-shard releases
 // logged writes before any descriptor. Current leaders accept no writes until the shard has one.
-func (r *dataRun) setShape(s Shape) {
-	r.shape = s
-	r.all = !s.HasShape() || len(s.Owned) == 1 && s.Owned[0].Equal(keys.Span{})
+func (r *dataRun) setDescriptor(s Descriptor) {
+	r.descriptor = s
+	r.all = !s.HasDescriptor() || len(s.Owned) == 1 && s.Owned[0].Equal(keys.Span{})
 }
 
-var errBadSweep = errors.New("malformed sweep")
+var errBadCompaction = errors.New("malformed compaction")
 
-// sweep compacts the shard to the cluster's compaction revision.
-func (r *dataRun) sweep(payload []byte) error {
+// compactPhysically compacts the shard to the cluster's compaction revision.
+func (r *dataRun) compactPhysically(payload []byte) error {
 	rev, n := binary.Varint(payload)
 	if n <= 0 {
-		return errBadSweep
+		return errBadCompaction
 	}
 	if n != len(payload) {
-		return fmt.Errorf("sweep of %d bytes: %w", len(payload), keys.ErrNewer)
+		return fmt.Errorf("compaction of %d bytes: %w", len(payload), keys.ErrNewer)
 	}
 	if rev <= r.w.Compacted() {
 		return nil
 	}
 	r.w.Reach(rev)
-	if !r.shape.HasShape() {
+	if !r.descriptor.HasDescriptor() {
 		// Only a restore compacts a shard that has no descriptor yet. Record that the history before rev was not restored.
 		r.w.MarkLost(rev)
 	}

@@ -47,7 +47,7 @@ func (r *dataRun) runReshard(c raft.Command) error {
 	}
 	id, now := step.GetReshard(), r.stage
 	switch k := Kind(c.Kind); {
-	case k == KindFreeze && id > now.GetReshard() && r.shape.HasShape():
+	case k == KindFreeze && id > now.GetReshard() && r.descriptor.HasDescriptor():
 		if r.w.HasAnyKeyLock() || !r.d.drained() {
 			return errUnresolved
 		}
@@ -63,7 +63,7 @@ func (r *dataRun) runReshard(c raft.Command) error {
 // fill imports the next chunk of copied data into a reshard's target.
 func (r *dataRun) fill(c *reshardcmd.Chunk) error {
 	switch {
-	case r.shape.HasShape(), c.GetSequence() < r.stage.GetChunks():
+	case r.descriptor.HasDescriptor(), c.GetSequence() < r.stage.GetChunks():
 		return nil
 	case c.GetSequence() > r.stage.GetChunks():
 		return errChunkGap
@@ -94,7 +94,7 @@ func (r *dataRun) seal(s *reshardcmd.Seal) error {
 	}
 	return errors.Join(
 		r.d.leases.FinishImport(r.batch, s.GetGranted()),
-		r.raise(encodeFence(Fence{Epoch: s.GetFenceEpoch(), Closed: s.GetFenceClosed()})),
+		r.raise(encodeAuthBarrier(AuthBarrier{Epoch: s.GetFenceEpoch(), Closed: s.GetFenceClosed()})),
 	)
 }
 
@@ -105,7 +105,7 @@ func (r *dataRun) activate() error {
 		return fmt.Errorf("activate: %w", err)
 	}
 	r.activated = true
-	return errors.Join(r.reshape(Shape{Ordered: true, Owned: owned}), r.setStage(&reshardcmd.Stage{Reshard: r.stage.GetReshard()}))
+	return errors.Join(r.storeDescriptor(Descriptor{Ordered: true, Owned: owned}), r.setStage(&reshardcmd.Stage{Reshard: r.stage.GetReshard()}))
 }
 
 func (r *dataRun) setStage(s *reshardcmd.Stage) error {

@@ -23,7 +23,7 @@ var ErrAborted = errors.New("shard: the transaction is aborted")
 //     releases.
 //   - An attempt's outcome is kept until its coordinator's low-water mark passes it, so a late Prepare locks nothing.
 
-// checked applies a Prepare or a decision, after evaluating the Guard and decoding the verdicts in its header.
+// checked applies a Prepare or a decision, after evaluating the Precondition and decoding the verdicts in its header.
 func (r *dataRun) checked(
 	c raft.Command, step func(c raft.Command, outdated bool, payload []byte) (any, error),
 ) (result any, rejected, failed error) {
@@ -31,7 +31,7 @@ func (r *dataRun) checked(
 	if err != nil {
 		return nil, nil, err
 	}
-	outdated := r.fence.Closed && (g == nil || g.Epoch < r.fence.Epoch)
+	outdated := r.authBarrier.Closed && (g == nil || g.Epoch < r.authBarrier.Epoch)
 	if g != nil && !outdated {
 		for _, id := range g.Leases {
 			if !r.d.leases.Within(id, g.Writable) {
@@ -44,26 +44,26 @@ func (r *dataRun) checked(
 	return r.outcome(result, err)
 }
 
-// appendChecks encodes the header of a Prepare or a decision: an optional Guard, and the verdicts for foreign leases.
-func appendChecks(dst []byte, g *Guard, verdicts []verdict) []byte {
+// appendChecks encodes the header of a Prepare or a decision: an optional Precondition, and the verdicts for foreign leases.
+func appendChecks(dst []byte, g *Precondition, verdicts []verdict) []byte {
 	if g == nil {
 		return appendVerdicts(append(dst, 0), verdicts)
 	}
-	return appendVerdicts(appendGuard(append(dst, 1), g), verdicts)
+	return appendVerdicts(appendPrecondition(append(dst, 1), g), verdicts)
 }
 
 var errBadChecks = errors.New("malformed transaction step")
 
 // cutChecks decodes the output of appendChecks, and returns the remaining bytes.
-func cutChecks(src []byte) (g *Guard, verdicts []verdict, rest []byte, err error) {
+func cutChecks(src []byte) (g *Precondition, verdicts []verdict, rest []byte, err error) {
 	if len(src) == 0 || src[0] > 1 {
 		return nil, nil, nil, errBadChecks
 	}
-	guarded := src[0] == 1
+	authorized := src[0] == 1
 	src = src[1:]
-	if guarded {
-		var read Guard
-		if read, src, err = cutGuard(src); err != nil {
+	if authorized {
+		var read Precondition
+		if read, src, err = cutPrecondition(src); err != nil {
 			return nil, nil, nil, err
 		}
 		g = &read
@@ -81,7 +81,7 @@ func (r *dataRun) prepare(c raft.Command, outdated bool, payload []byte) (any, e
 	switch {
 	case outdated && !p.End.Decided:
 		return nil, ErrOutdated
-	case !r.shape.Ordered:
+	case !r.descriptor.Ordered:
 		return nil, errNotOwned
 	case r.d.transactions.Refused(p.ID):
 		return nil, ErrAborted
@@ -172,7 +172,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
 	writes := writesOfOps(puts).Spans
 	switch {
-	case !r.shape.Ordered, !r.owns(writes):
+	case !r.descriptor.Ordered, !r.owns(writes):
 		return errNotOwned
 	case r.d.transactions.Refused(id):
 		return ErrAborted

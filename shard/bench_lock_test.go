@@ -35,13 +35,13 @@ func lockCycle(i int, rev int64, ownLease bool) (acquire *lockcmd.Command, kind 
 // BenchmarkApplyLocks measures one acquire or release, in entries of 250 commands. As with three replicas, one result
 // in three is wanted. cpu-ns/op includes garbage collection and flushes.
 func BenchmarkApplyLocks(b *testing.B) {
-	g := &Guard{Epoch: 1, Leases: []int64{benchSession}, Writable: keys.Set{{Start: []byte("locks/"), End: []byte("locks0")}}}
+	g := &Precondition{Epoch: 1, Leases: []int64{benchSession}, Writable: keys.Set{{Start: []byte("locks/"), End: []byte("locks0")}}}
 	b.Run("session", func(b *testing.B) { benchApplyLocks(b, nil, false) })
 	b.Run("guarded", func(b *testing.B) { benchApplyLocks(b, g, false) })
 	b.Run("own-lease", func(b *testing.B) { benchApplyLocks(b, nil, true) })
 }
 
-func benchApplyLocks(b *testing.B, g *Guard, ownLease bool) {
+func benchApplyLocks(b *testing.B, g *Precondition, ownLease bool) {
 	b.Helper()
 	const held, perEntry = 1000, 250
 	c := newDataCluster(b, 1)
@@ -59,7 +59,7 @@ func benchApplyLocks(b *testing.B, g *Guard, ownLease bool) {
 		if i/held%2 == 0 {
 			kind, request = KindLock, acquire
 		}
-		kind, payload := guarded(g, kind, encoded(b, kind, request).Payload)
+		kind, payload := authorized(g, kind, encoded(b, kind, request).Payload)
 		commands[i] = raft.Command{Kind: raft.Kind(kind), Compacted: -1, Payload: payload}
 	}
 	b.ReportAllocs()

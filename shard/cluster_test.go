@@ -287,7 +287,7 @@ func (c *cluster) leaderAmong(above uint64, nodes ...*testNode) (*testNode, uint
 	for deadline := time.Now().Add(100 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		for _, nd := range nodes {
 			if term := nd.r.Serving(); term > above {
-				c.shape(nd)
+				c.descriptor(nd)
 				return nd, term
 			}
 		}
@@ -296,15 +296,15 @@ func (c *cluster) leaderAmong(above uint64, nodes ...*testNode) (*testNode, uint
 	return nil, 0
 }
 
-// shape makes the shard own everything.
-func (c *cluster) shape(nd *testNode) {
+// descriptor makes the shard own everything.
+func (c *cluster) descriptor(nd *testNode) {
 	c.t.Helper()
-	if nd.data.Shape().HasShape() {
+	if nd.data.Descriptor().HasDescriptor() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if err := nd.data.GiveShape(ctx, Shape{Owned: keys.NewSet(keys.Span{})}); err != nil && !errors.Is(err, raft.ErrNotLeader) {
+	if err := nd.data.GiveDescriptor(ctx, Descriptor{Owned: keys.NewSet(keys.Span{})}); err != nil && !errors.Is(err, raft.ErrNotLeader) {
 		c.t.Logf("give shape: %v", err)
 	}
 }

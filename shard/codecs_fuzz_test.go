@@ -35,7 +35,7 @@ func FuzzCommandCodecs(f *testing.F) {
 	f.Add((&commit.Decision{Shares: []commit.Share{{ShardID: 2, Ops: ops}}}).Append(nil))
 	f.Add(commit.AppendFinishes(nil, []commit.Finish{{Rev: 5, Ops: ops}}))
 	f.Add(commit.AppendIDs(nil, commit.ID{}))
-	f.Add((&Sent{Term: 3, Guard: &Guard{}, Kind: 1, Request: []byte("request")}).Append(nil))
+	f.Add((&Sent{Term: 3, Precondition: &Precondition{}, Kind: 1, Request: []byte("request")}).Append(nil))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		fuzztest.BoundAllocation(t, len(input))
 		checkCodec(t, input, CutSent, (*Sent).Append)
@@ -46,7 +46,7 @@ func FuzzCommandCodecs(f *testing.F) {
 		for _, finish := range checkCodec(t, input, commit.DecodeFinishes, appendFinishes) {
 			_, _ = finish.Ops.Decode()
 		}
-		_, _ = decodeShape(input)
-		_, _ = decodeFence(input)
+		_, _ = decodeDescriptor(input)
+		_, _ = decodeAuthBarrier(input)
 	})
 }

@@ -9,7 +9,7 @@ import (
 // confined reports whether other shards can ignore the revisions of a command. They cannot ignore a Decide's, at which
 // they may change too, or a Freeze's, above which a shard's keys may change on its successors.
 func confined(k Kind) bool {
-	return fenced(k) || k == kindGuarded || k == kindLeaseExpire || k == kindLeaseEnd || k == kindLeaseDrop || k == kindLeaseUnregister
+	return needsAuthBarrier(k) || k == kindAuthorized || k == kindLeaseExpire || k == kindLeaseEnd || k == kindLeaseDrop || k == kindLeaseUnregister
 }
 
 // reportPublished tells the router about the run's revisions. Their changes must be visible.
@@ -27,7 +27,7 @@ func (d *Data) ResolveWithin(published *revset.Set) (gapSince time.Time) {
 		return time.Time{}
 	}
 	defer d.staging.changing.RUnlock()
-	if d.paused() || !d.Shape().Ordered {
+	if d.paused() || !d.Descriptor().Ordered {
 		return time.Time{}
 	}
 	resolved := d.store.Resolved()

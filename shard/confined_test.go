@@ -32,7 +32,7 @@ func TestLocalClosingStopsAtAFreeze(t *testing.T) {
 		defer c.close()
 		nd, _ := c.leader(0)
 		d := nd.data
-		d.shape.Store(&Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
+		d.descriptor.Store(&Descriptor{Owned: keys.NewSet(keys.Span{}), Ordered: true})
 		var published revset.Set
 		published.Add(time.Now(), revset.Interval{First: 7, Last: 9})
 		var reported []revset.Interval

@@ -280,9 +280,9 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 			rev = a.put(t, "k", 0)
 		}
 		// Pause the leader's physical compaction, so that the snapshot contains compacted versions.
-		a.data.sweeper.mu.Lock()
-		a.data.sweeper.running = true
-		a.data.sweeper.mu.Unlock()
+		a.data.physicalCompactor.mu.Lock()
+		a.data.physicalCompactor.running = true
+		a.data.physicalCompactor.mu.Unlock()
 		if _, err := a.data.Write(t.Context(), nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
 			t.Fatal(err)
 		}
@@ -297,14 +297,14 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 		if f.recovered() == 0 || f.data.Store().Compacted() != rev {
 			t.Fatal("the follower got no snapshot with a compaction; the run shows nothing")
 		}
-		if err := f.data.AwaitSwept(ctx, rev); err != nil {
+		if err := f.data.AwaitPhysicalCompaction(ctx, rev); err != nil {
 			t.Errorf("sweep of the follower: %v", err)
 		}
 	})
 }
 
 // Physical compaction resumes after a reload that did not replace the state.
-func TestSweepGoesOnAfterReload(t *testing.T) {
+func TestPhysicalCompactionGoesOnAfterReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
@@ -322,7 +322,7 @@ func TestSweepGoesOnAfterReload(t *testing.T) {
 		if _, err := nd.data.Write(ctx, nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
 			t.Fatal(err)
 		}
-		if err := nd.data.AwaitSwept(ctx, rev); err != nil {
+		if err := nd.data.AwaitPhysicalCompaction(ctx, rev); err != nil {
 			t.Errorf("the sweep stands still: %v", err)
 		}
 	})

@@ -66,18 +66,18 @@ func TestStateOutlivesPayloadsAndMessages(t *testing.T) {
 	})
 }
 
-func TestGuardReaderMatchesCutGuard(t *testing.T) {
+func TestPreconditionReaderMatchesCutPrecondition(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	a, b := keys.Point([]byte("a")), keys.Span{Start: []byte("b")}
 	sets := []keys.Set{nil, {a}, {a, b}, {b}, {{}}}
-	var r guardReader
+	var r preconditionReader
 	for range 2000 {
-		g := Guard{Epoch: rnd.Uint64(), Leases: []int64{rnd.Int64(), -1}[:rnd.IntN(3)], Writable: sets[rnd.IntN(len(sets))]}
-		_, src := guarded(&g, KindPut, []byte("payload"))
+		g := Precondition{Epoch: rnd.Uint64(), Leases: []int64{rnd.Int64(), -1}[:rnd.IntN(3)], Writable: sets[rnd.IntN(len(sets))]}
+		_, src := authorized(&g, KindPut, []byte("payload"))
 		if rnd.IntN(4) == 0 {
 			src = src[:rnd.IntN(len(src))]
 		}
-		want, wantRest, wantErr := cutGuard(src)
+		want, wantRest, wantErr := cutPrecondition(src)
 		got, rest, err := r.cut(src)
 		same := got.Epoch == want.Epoch && slices.Equal(got.Leases, want.Leases) && reflect.DeepEqual(got.Writable, want.Writable)
 		if !errors.Is(err, wantErr) || !slices.Equal(rest, wantRest) || err == nil && !same {

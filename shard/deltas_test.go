@@ -30,7 +30,7 @@ func TestWhenDeltasAreWritten(t *testing.T) {
 			holds, deltas int
 		}{
 			{"the first Prepare", prepare(1), 1, 2},
-			{"a compaction", raft.Command{Kind: raft.Kind(kindSweep), Payload: []byte{2}}, 1, 0},
+			{"a compaction", raft.Command{Kind: raft.Kind(kindAdoptCompaction), Payload: []byte{2}}, 1, 0},
 		} {
 			d.replica.Between(func() { applyOrdered(t, d, step.command) })
 			if n := countKeys(t, d.db, append(slices.Clip(d.prefix), 'd')); n != step.deltas {
@@ -55,7 +55,7 @@ func applyOrdered(t *testing.T, d *Data, c raft.Command) {
 	if !ok {
 		t.Fatal("another run")
 	}
-	run.setShape(Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
+	run.setDescriptor(Descriptor{Owned: keys.NewSet(keys.Span{}), Ordered: true})
 	_, rejected, failed := run.Command(c, false)
 	if err := errors.Join(rejected, failed, run.Finish(), b.Commit(pebble.NoSync), b.Close()); err != nil {
 		t.Fatal(err)

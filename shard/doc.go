@@ -2,9 +2,9 @@
 // leases, and the background work of its leader.
 //
 //	Data      a replica; the Machine that internal/raft drives
-//	Fence     the auth epoch barrier for users' writes
-//	Guard     a write's authorization precondition
-//	Shape     the shard descriptor: owned positions and source of revisions
+//	AuthBarrier     the auth epoch barrier for users' writes
+//	Precondition     a write's authorization precondition
+//	Descriptor     the shard descriptor: owned positions and source of revisions
 //	Sent      a command forwarded to a leader on another node
 //	Step      a Prepare or decision of a cross-shard transaction
 //

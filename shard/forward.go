@@ -18,8 +18,8 @@ type Sent struct {
 	ID raft.CommandID
 	// Term is the only term in which the leader may propose the command.
 	Term uint64
-	// Guard is the authorization precondition, or nil.
-	Guard *Guard
+	// Precondition is the authorization precondition, or nil.
+	Precondition *Precondition
 	// Kind and Request are the command's type and encoded request. appendStep encodes the request of a transaction step.
 	Kind    Kind
 	Request []byte
@@ -30,8 +30,8 @@ func (s *Sent) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, s.ID.Gateway)
 	dst = binary.AppendUvarint(dst, s.ID.Sequence)
 	dst = binary.AppendUvarint(dst, s.Term)
-	if s.Guard != nil {
-		dst = appendGuard(append(dst, byte(kindGuarded)), s.Guard)
+	if s.Precondition != nil {
+		dst = appendPrecondition(append(dst, byte(kindAuthorized)), s.Precondition)
 	}
 	return append(append(dst, byte(s.Kind)), s.Request...)
 }
@@ -51,12 +51,12 @@ func CutSent(src []byte) (s Sent, err error) {
 		}
 		*p, src = v, src[n:]
 	}
-	if len(src) > 0 && Kind(src[0]) == kindGuarded {
-		g, rest, err := cutGuard(src[1:])
+	if len(src) > 0 && Kind(src[0]) == kindAuthorized {
+		g, rest, err := cutPrecondition(src[1:])
 		if err != nil {
 			return s, err
 		}
-		s.Guard, src = &g, rest
+		s.Precondition, src = &g, rest
 	}
 	if len(src) == 0 {
 		return s, errBadSent
@@ -95,27 +95,27 @@ func (d *Data) takeForwarded(ctx context.Context, s *Sent) (raft.Outcome, error)
 	if err != nil {
 		return raft.Outcome{}, err
 	}
-	return d.take(ctx, raft.Proposal{Term: s.Term, ID: s.ID}, s.Guard, &step)
+	return d.take(ctx, raft.Proposal{Term: s.Term, ID: s.ID}, s.Precondition, &step)
 }
 
 // ForwardStep replicates a transaction step, like Take, if another node leads the shard. send delivers the step to that node.
-func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent) error, g *Guard, s *Step) (any, error) {
+func (d *Data) ForwardStep(ctx context.Context, send func(context.Context, Sent) error, g *Precondition, s *Step) (any, error) {
 	request := appendStep(nil, s)
 	return d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
-		return send(ctx, Sent{ID: id, Term: term, Guard: g, Kind: s.kind(), Request: request})
+		return send(ctx, Sent{ID: id, Term: term, Precondition: g, Kind: s.kind(), Request: request})
 	})
 }
 
 // Sent encodes the step for forwarding by a gateway that has no replica of the shard. It sets no command ID, because a
 // gateway needs one only to find the outcome on its own replica.
-func (s *Step) Sent(g *Guard) Sent {
-	return Sent{Guard: g, Kind: s.kind(), Request: appendStep(nil, s)}
+func (s *Step) Sent(g *Precondition) Sent {
+	return Sent{Precondition: g, Kind: s.kind(), Request: appendStep(nil, s)}
 }
 
 // Writer is the write interface of a data shard's leader.
 type Writer interface {
-	Write(ctx context.Context, g *Guard, kind Kind, request proto.Message) (result any, err error)
-	Take(ctx context.Context, g *Guard, s *Step) (result any, err error)
+	Write(ctx context.Context, g *Precondition, kind Kind, request proto.Message) (result any, err error)
+	Take(ctx context.Context, g *Precondition, s *Step) (result any, err error)
 }
 
 // Deliver decodes a forwarded command that has no command ID, submits it to the leader as a new command, and returns its result.
@@ -125,13 +125,13 @@ func (s *Sent) Deliver(ctx context.Context, to Writer) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return to.Take(ctx, s.Guard, &step)
+		return to.Take(ctx, s.Precondition, &step)
 	}
 	request, err := s.request()
 	if err != nil {
 		return nil, err
 	}
-	return to.Write(ctx, s.Guard, s.Kind, request)
+	return to.Write(ctx, s.Precondition, s.Kind, request)
 }
 
 // appendStep encodes a step for forwarding: one byte for Step.Patient, and then the message.
@@ -167,11 +167,11 @@ func cutStep(kind Kind, src []byte) (s Step, err error) {
 // Forward is Write for a shard that another node leads. send delivers the command to that node, and returns the result
 // of its WriteForwarded or a transport error.
 func (d *Data) Forward(
-	ctx context.Context, send func(context.Context, Sent) error, g *Guard, kind Kind, request proto.Message,
+	ctx context.Context, send func(context.Context, Sent) error, g *Precondition, kind Kind, request proto.Message,
 ) (any, error) {
 	return ForwardBy(request, func(payload []byte) (any, error) {
 		return d.replica.Forward(ctx, func(ctx context.Context, id raft.CommandID, term uint64) error {
-			return send(ctx, Sent{ID: id, Term: term, Guard: g, Kind: kind, Request: payload})
+			return send(ctx, Sent{ID: id, Term: term, Precondition: g, Kind: kind, Request: payload})
 		})
 	})
 }

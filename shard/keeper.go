@@ -112,7 +112,7 @@ func (k *keeper) Tick() {
 	}
 	c.Advance(k.now())
 	// A starting node may lead before Data.Connect. Expiry waits until then, because it may have to delete keys on other shards.
-	connected := k.d.others.Load() != nil || !k.d.Shape().Ordered
+	connected := k.d.others.Load() != nil || !k.d.Descriptor().Ordered
 	expire, checkpoint := connected && !k.expiring && c.MayBeDue(), prompt && !k.checkpointing && c.MayNeedCheckpoint()
 	k.expiring = k.expiring || expire
 	k.checkpointing = k.checkpointing || checkpoint
@@ -130,7 +130,7 @@ func (k *keeper) Tick() {
 func (k *keeper) expire(c *lease.Clock) {
 	p := raft.Proposal{Kind: raft.Kind(kindLeaseExpire)}
 	most := maxExpirePerCommand
-	if k.d.Shape().Ordered {
+	if k.d.Descriptor().Ordered {
 		if others := k.d.others.Load(); others != nil && (*others).EndsAtomically() {
 			p.Kind = raft.Kind(kindLeaseEnd)
 		}

@@ -52,7 +52,7 @@ func (o *tally) StateCommitted(time.Duration) { o.count("committed", 1) }
 func (o *tally) ProposalFailed()              { o.count("failed", 1) }
 func (o *tally) LeaseGranted(ttl int64)       { o.count(fmt.Sprintf("granted for %d", ttl), 1) }
 func (o *tally) LeaseRenewed()                { o.count("renewed", 1) }
-func (o *tally) Swept(took, longest time.Duration) {
+func (o *tally) PhysicallyCompacted(took, longest time.Duration) {
 	if took >= longest {
 		o.count("swept", 1)
 	}
@@ -101,7 +101,7 @@ func TestObserverHearsOfEverything(t *testing.T) {
 				"saved": 1, "bytes": 10, "committed": 1, "Put rejected=false": 1,
 			}},
 			{"guarded put", func() error {
-				_, err := nd.data.Write(t.Context(), &Guard{}, KindPut, &pb.PutRequest{Key: []byte("k")})
+				_, err := nd.data.Write(t.Context(), &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")})
 				return err
 			}, map[string]int{"Put rejected=false": 1}},
 			{"delete", func() error { return write(KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")}) }, map[string]int{
@@ -141,7 +141,7 @@ func TestObserverHearsOfEverything(t *testing.T) {
 				if err := write(KindCompact, &pb.CompactionRequest{Revision: 3}); err != nil {
 					return err
 				}
-				return nd.data.AwaitSwept(t.Context(), 3)
+				return nd.data.AwaitPhysicalCompaction(t.Context(), 3)
 			}, map[string]int{"Compaction rejected=false": 1, "swept": 1}},
 		} {
 			before := make(map[string]int)

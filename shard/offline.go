@@ -41,8 +41,8 @@ func (o *Offline) Add(db *pebble.DB, replica *raft.Offline) (*Data, error) {
 		return nil, err
 	}
 	d.replica, d.observer, d.log = r, unobserved{}, slog.New(slog.DiscardHandler)
-	d.sweeper = newSweeper(d.store, nil, d.observer, d.log)
-	d.sweeper.close() // recovery needs no physical compaction
+	d.physicalCompactor = newPhysicalCompactor(d.store, nil, d.observer, d.log)
+	d.physicalCompactor.close() // recovery needs no physical compaction
 	if err := replica.Replay(d); err != nil {
 		return nil, fmt.Errorf("apply log of shard %d: %w", r.ShardID(), err)
 	}

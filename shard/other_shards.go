@@ -43,7 +43,7 @@ type SharedLeases interface {
 	// EndsAtomically reports whether End replaces Drop.
 	EndsAtomically() bool
 	// End deletes such a lease and all its keys in one transaction. It is idempotent.
-	End(ctx context.Context, home uint64, ref lease.Ref) error
+	End(ctx context.Context, primary uint64, ref lease.Ref) error
 }
 
 // IdleLeases is the part of OtherShards that drops the registrations of shards without keys of a lease.
@@ -59,7 +59,7 @@ type Transactions interface {
 	// Finish applies committed transactions on a shard.
 	Finish(ctx context.Context, shardID uint64, list []commit.Finish) error
 	// ResolveTransaction asks a transaction's primary shard for its outcome.
-	ResolveTransaction(ctx context.Context, home uint64, id commit.ID) (commit.Outcome, error)
+	ResolveTransaction(ctx context.Context, primary uint64, id commit.ID) (commit.Outcome, error)
 	// Open reports whether a transaction's coordinator is still running it.
 	Open(ctx context.Context, id commit.ID) bool
 }

@@ -9,7 +9,7 @@ import (
 // renewInAcquire renews the session of a lock command that asks for it, if the lock's queue is empty. It writes the
 // lease's incarnation into p and restricts p to the clock's term, so the command's own entry confirms leadership.
 // It changes neither c nor the bytes of p's old payload, which a retry sends again. See docs/design/leases.md.
-func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Guard) {
+func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Precondition) {
 	var incarnation, term uint64
 	if id := c.Session(); id != 0 && !d.occupied(c.Queue()) {
 		incarnation, term = d.keeper.renewLive(id, p.Term, g)
@@ -26,7 +26,7 @@ func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Guard) {
 
 // renewLive restarts a lease's timer for a command that is restricted to onlyTerm, unless that is 0. It returns the
 // lease's incarnation and the clock's term, or zeros if the caller needs Renew.
-func (k *keeper) renewLive(id int64, onlyTerm uint64, g *Guard) (incarnation, term uint64) {
+func (k *keeper) renewLive(id int64, onlyTerm uint64, g *Precondition) (incarnation, term uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	// A command of another term must keep that term and fail, because its gateway retries it.
@@ -45,9 +45,9 @@ func (k *keeper) renewLive(id int64, onlyTerm uint64, g *Guard) (incarnation, te
 
 // mayRenew checks the authorization precondition of a command that uses a lease, against the applied state. The check at
 // apply is not enough, because a rejection does not undo a renewal.
-func (d *Data) mayRenew(g *Guard, id int64) bool {
+func (d *Data) mayRenew(g *Precondition, id int64) bool {
 	if g == nil {
-		return !d.Fence().Closed
+		return !d.AuthBarrier().Closed
 	}
 	return d.checkEpoch(AuthEpoch(g.Epoch)) == nil && (len(g.Leases) == 0 || d.leases.Within(id, g.Writable))
 }

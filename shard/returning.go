@@ -22,9 +22,9 @@ const (
 // This is only a policy, and not replicated: any shadow without keys may be released or kept. Times are those of keeper.now.
 type returningLeases struct {
 	mu sync.Mutex
-	// leases and swept are protected by mu. swept is when the outdated leases were last forgotten.
+	// leases and pruned are protected by mu. pruned is when the outdated leases were last forgotten.
 	leases map[int64]rememberedLease
-	swept  time.Duration
+	pruned time.Duration
 }
 
 // rememberedLease is a lease that was released at a time, or that has returned and was last found in use at that time.
@@ -37,7 +37,7 @@ type rememberedLease struct {
 func (r *returningLeases) releases(now time.Duration, id int64, idle bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.sweepLocked(now)
+	r.pruneLocked(now)
 	last, known := r.leases[id]
 	recent := known && now-last.at < returnWindow
 	switch {
@@ -54,12 +54,12 @@ func (r *returningLeases) releases(now time.Duration, id int64, idle bool) bool 
 	return true
 }
 
-func (r *returningLeases) sweepLocked(now time.Duration) {
+func (r *returningLeases) pruneLocked(now time.Duration) {
 	if r.leases == nil {
 		r.leases = make(map[int64]rememberedLease)
 	}
-	if now-r.swept >= returnWindow {
-		r.swept = now
+	if now-r.pruned >= returnWindow {
+		r.pruned = now
 		maps.DeleteFunc(r.leases, func(_ int64, l rememberedLease) bool { return now-l.at >= returnWindow })
 	}
 }

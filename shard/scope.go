@@ -23,7 +23,7 @@ type Scope struct {
 }
 
 // AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
-// that a leader serves without a log entry; a write has the epoch in its Guard.
+// that a leader serves without a log entry; a write has the epoch in its Precondition.
 type AuthEpoch uint64
 
 // AnyEpoch passes every auth epoch barrier. It stands for a caller of an earlier version, which sends no epoch.

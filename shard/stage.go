@@ -139,7 +139,7 @@ func (d *Data) freeze(ctx context.Context, p raft.Proposal) (raft.Outcome, error
 			return raft.Outcome{}, context.Cause(ctx)
 		}
 	}
-	if d.Shape().Ordered {
+	if d.Descriptor().Ordered {
 		// Propose the Freeze as a write to all keys, so that later read barriers wait for it. Requesting its revision also
 		// makes the oracle record this leader's term.
 		p.Revisions, p.Writes = 1, raft.Writes{Unknown: true}

@@ -28,7 +28,7 @@ func TestDecisionWithoutAPrepare(t *testing.T) {
 		if !ok {
 			t.Fatal("another run")
 		}
-		run.setShape(Shape{Owned: keys.NewSet(keys.Span{}), Ordered: true})
+		run.setDescriptor(Descriptor{Owned: keys.NewSet(keys.Span{}), Ordered: true})
 		number := int64(100)
 		checks := appendChecks([]byte{}, nil, nil)
 		step := func(kind Kind, payload []byte) (any, error) {

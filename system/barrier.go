@@ -8,7 +8,7 @@ const (
 	authBarrierTag  byte = 'f'
 )
 
-// authBarrierRecord is the stored form of State.Fenced.
+// authBarrierRecord is the stored form of State.AuthBarrier.
 type authBarrierRecord struct {
 	Epoch uint64 `json:"epoch"`
 }

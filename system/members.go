@@ -184,7 +184,7 @@ func (s *State) refuses(p memberCommand, n NodeRecord, known bool) error {
 // Admits checks a node and its data directory ID against the membership. It returns ErrRemoved if
 // the member was removed, and ErrNotMember if it is unknown. It returns ErrOtherDataDir if the member
 // is bound to another data directory: such a node may have cast votes that it no longer remembers.
-func (s *State) Admits(node uint64, instance string) error {
+func (s *State) Admits(node uint64, dataDirID string) error {
 	_, removed := s.Removed[node]
 	known, ok := s.Nodes[node]
 	switch {
@@ -192,7 +192,7 @@ func (s *State) Admits(node uint64, instance string) error {
 		return ErrRemoved
 	case !ok:
 		return ErrNotMember
-	case known.DataDirID != "" && known.DataDirID != instance:
+	case known.DataDirID != "" && known.DataDirID != dataDirID:
 		return ErrOtherDataDir
 	}
 	return nil

@@ -92,8 +92,8 @@ func (r *Recovered) readShard(offline *shard.Offline, id uint64) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w; or %s", newest.of.Path, err, leaveOut)
 	}
-	owned := d.Shape().Owned
-	if !d.Shape().HasShape() && r.system.Initial(id) && newest.Last().Index > 0 {
+	owned := d.Descriptor().Owned
+	if !d.Descriptor().HasDescriptor() && r.system.Initial(id) && newest.Last().Index > 0 {
 		// One of the first shards, which had not served yet. A replica that joins has no log before its snapshot.
 		owned = r.system.Map.Owned(id)
 	}

@@ -160,7 +160,7 @@ func (l *loader) lease(r *pb.LeaseGrantRequest) error {
 func (l *loader) auth(s *pb.AuthStatusResponse) error {
 	l.users.Enabled, l.users.Revision = s.Enabled, s.AuthRevision
 	if s.Enabled {
-		l.users.Epoch = 1 // the shards are fenced below
+		l.users.Epoch = 1 // the shards get their auth epoch barriers below
 	}
 	return nil
 }

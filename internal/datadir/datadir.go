@@ -180,7 +180,7 @@ type Config struct {
 	// Join, unless nil, is asked who the node is that a new directory is for: one that becomes a member of a
 	// cluster that is there. It is given the directory's instance, which is written down before, so that a first start that was cut
 	// asks for the same again.
-	Join func(instance string) (Identity, error)
+	Join func(dataDirID string) (Identity, error)
 	// KeepDataDirID keeps the instance of an unfinished first start, which may have asked to join with it.
 	KeepDataDirID bool
 	// Repair, unless nil, is called after the directory is locked and before it is checked.
@@ -361,15 +361,15 @@ func (d *Dir) create(c Config) error {
 	case d.id.Listed && len(c.New.Nodes) <= 1: // a restart without the cluster flags must not create a cluster of one
 		c.New = d.id
 	}
-	instance, err := newDataDirID()
+	dataDirID, err := newDataDirID()
 	if err != nil {
 		return err
 	}
 	if c.KeepDataDirID && d.id.DataDirID != "" {
-		instance = d.id.DataDirID
+		dataDirID = d.id.DataDirID
 	}
 	c.New.Objectors, c.New.Listed = d.id.Objectors, d.id.Listed
-	return d.become(c, c.New, instance)
+	return d.become(c, c.New, dataDirID)
 }
 
 // newDataDirID draws an instance.
@@ -384,29 +384,29 @@ func newDataDirID() (string, error) {
 // join writes an instance, unless an earlier attempt has, and then the identity of the node that the cluster
 // gives to it.
 func (d *Dir) join(c Config) error {
-	instance := d.id.DataDirID
+	dataDirID := d.id.DataDirID
 	if !d.id.Joining {
 		var err error
-		if instance, err = newDataDirID(); err != nil {
+		if dataDirID, err = newDataDirID(); err != nil {
 			return err
 		}
-		d.id = Identity{DataDirID: instance, Joining: true, Objectors: d.id.Objectors}
+		d.id = Identity{DataDirID: dataDirID, Joining: true, Objectors: d.id.Objectors}
 		if err := d.write(); err != nil {
 			return err
 		}
 	}
-	id, err := c.Join(instance)
+	id, err := c.Join(dataDirID)
 	if err != nil {
 		return err
 	}
 	id.Joining = true
-	return d.become(c, id, instance)
+	return d.become(c, id, dataDirID)
 }
 
 // become writes an identity.
-func (d *Dir) become(c Config, id Identity, instance string) error {
+func (d *Dir) become(c Config, id Identity, dataDirID string) error {
 	d.id = id
-	d.id.DataDirID, d.id.Whole = instance, false
+	d.id.DataDirID, d.id.Whole = dataDirID, false
 	if c.LogShards != 0 {
 		d.id.LogShards = c.LogShards
 	}

@@ -293,8 +293,8 @@ func TestJoiningKeepsItsInstance(t *testing.T) {
 	c := configOn(fs)
 	var asked []string
 	var refused error
-	c.Join = func(instance string) (Identity, error) {
-		asked = append(asked, instance)
+	c.Join = func(dataDirID string) (Identity, error) {
+		asked = append(asked, dataDirID)
 		return Identity{NodeID: 9, DeploymentID: 8, LogShards: 2, Replica: 4}, refused
 	}
 	refused = io.ErrUnexpectedEOF

@@ -22,7 +22,7 @@ func TestPowerCutWhileStaging(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		instance := d.Identity().DataDirID
+		dataDirID := d.Identity().DataDirID
 		left = steps
 		_, err = d.StageBackup(func(w io.Writer) error {
 			_, err := io.WriteString(w, "backup")
@@ -40,7 +40,7 @@ func TestPowerCutWhileStaging(t *testing.T) {
 		content, _ := d.readFile(d.Backup())
 		_, staged := c.FS.Stat(d.Backup() + newSuffix)
 		restored := d.Identity().Restore != nil
-		if committed && !restored || restored != (string(content) == "backup") || staged == nil || d.Identity().DataDirID != instance {
+		if committed && !restored || restored != (string(content) == "backup") || staged == nil || d.Identity().DataDirID != dataDirID {
 			t.Fatalf("after %d steps: %+v with the backup %q", steps, d.Identity(), content)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 //     transaction may commit before the leader has applied the command, because a follower can apply it first.
 //   - Until the oracle's first response in a term, the command does request a revision, to make the oracle record the
 //     term. The request for the commit revision cannot do that, because it comes from another shard. Without the
-//     record, the oracle could confirm a deposed leader (promise_each.go) and so let it close the commit revision.
+//     record, the oracle could confirm a deposed leader (close_revision_each.go) and so let it close the commit revision.
 //   - Announcing commands need a turn (turns.go), unless they join a batch that their shard sends anyway.
 
 // revisionCount returns how many revisions the call needs if it is part of an oracle request.

@@ -37,8 +37,8 @@ type resolution struct {
 // CloseRevisionForAll closes rev for all keys, as CloseRevision does, and calls ReplicaConfig.Resolved. It returns at once if rev is
 // already closed, and joins a running attempt for rev or a higher revision.
 func (r *Replica) CloseRevisionForAll(ctx context.Context, rev int64) (index uint64, err error) {
-	index, inFlight, promised := r.resolving.find(rev)
-	if promised {
+	index, inFlight, closed := r.resolving.find(rev)
+	if closed {
 		return index, nil
 	}
 	if inFlight != nil {
@@ -55,7 +55,7 @@ func (r *Replica) CloseRevisionForAll(ctx context.Context, rev int64) (index uin
 }
 
 // find returns the index and true if rev is already closed. Otherwise it returns a running attempt that covers rev, or nil.
-func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, promised bool) {
+func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, closed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rev >= rev {
@@ -71,7 +71,7 @@ func (s *resolving) find(rev int64) (index uint64, inFlight *resolution, promise
 
 // resolveOnce makes one attempt to close rev for all keys, unless it has been closed meanwhile.
 func (r *Replica) resolveOnce(ctx context.Context, rev int64) (uint64, error) {
-	if index, _, promised := r.resolving.find(rev); promised {
+	if index, _, closed := r.resolving.find(rev); closed {
 		return index, nil
 	}
 	a := r.resolving.begin(rev)

@@ -49,9 +49,9 @@ type Config struct {
 }
 
 // NewClient returns the client of a data directory's instance.
-func NewClient(cfg Config, instance string) *Client {
+func NewClient(cfg Config, dataDirID string) *Client {
 	c := cfg.Flags
-	j := peer.Joining{PeerURLs: identity.SortedURLs(c.InitialCluster[c.Name]), DataDirID: instance, Version: system.Version}
+	j := peer.Joining{PeerURLs: identity.SortedURLs(c.InitialCluster[c.Name]), DataDirID: dataDirID, Version: system.Version}
 	for _, m := range identity.FirstNodes(c) {
 		j.Members = append(j.Members, m.PeerURLs)
 	}

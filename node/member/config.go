@@ -101,12 +101,12 @@ type Hooks struct {
 	ManualLeaders, ManualPlacement bool
 	// DirectLinks turns off the relay.
 	DirectLinks bool
-	// Oracle, Replicas, Group and Sweep wrap the oracle client, the router's layouts, a group whose members are
+	// Oracle, Replicas, Group and AdoptCompaction wrap the oracle client, the router's layouts, a group whose members are
 	// changed, and the adoption of a compaction.
-	Oracle   func(Oracle) Oracle
-	Replicas func(router.Replicas) router.Replicas
-	Group    func(placement.Group) placement.Group
-	Sweep    func(Sweep) Sweep
+	Oracle          func(Oracle) Oracle
+	Replicas        func(router.Replicas) router.Replicas
+	Group           func(placement.Group) placement.Group
+	AdoptCompaction func(AdoptCompaction) AdoptCompaction
 	// Reschedule wraps placement.Config.Reschedule.
 	Reschedule func(func()) func()
 	// Frame sees each frame of Raft messages before it takes a route, and returns the frame to send.
@@ -121,8 +121,8 @@ type Oracle interface {
 	router.Order
 }
 
-// Sweep applies a compaction to the local shards.
-type Sweep func(ctx context.Context, rev int64) error
+// AdoptCompaction applies a compaction to the local shards.
+type AdoptCompaction func(ctx context.Context, rev int64) error
 
 // hooked returns v, wrapped by hook unless that is nil.
 func hooked[T any](hook func(T) T, v T) T {

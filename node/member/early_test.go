@@ -13,17 +13,17 @@ func TestEarlyIsForMembers(t *testing.T) {
 	const self = 7
 	m := &Member{c: Config{Identity: func() datadir.Identity { return datadir.Identity{NodeID: self, DataDirID: "own"} }}}
 	for _, test := range []struct {
-		name     string
-		cluster  uint64
-		instance string
-		want     bool
+		name      string
+		cluster   uint64
+		dataDirID string
+		want      bool
 	}{
 		{"no cluster yet", 0, "", false},
 		{"not announced yet", 1, "", false},
 		{"another directory", 1, "another", false},
 		{"a member", 1, "own", true},
 	} {
-		state := &system.State{Nodes: map[uint64]system.NodeRecord{self: {ID: self, DataDirID: test.instance}}}
+		state := &system.State{Nodes: map[uint64]system.NodeRecord{self: {ID: self, DataDirID: test.dataDirID}}}
 		state.Cluster.ID = test.cluster
 		if got := m.joined(state); got != test.want {
 			t.Errorf("%s: %v", test.name, got)

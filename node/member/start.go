@@ -136,10 +136,10 @@ func (m *Member) Run(ctx context.Context) error {
 	m.startAutopilot()
 	m.life.Go(m.changeToken)
 	m.life.Go(m.handOverWhenLeaving)
-	if err := m.awaitShapes(ctx); err != nil {
+	if err := m.awaitDescriptors(ctx); err != nil {
 		return err
 	}
-	s := &sweeping{compacted: m.Cluster.Compacted, sweep: hooked(m.c.Hooks.Sweep, m.Router.CompactTo), log: m.log}
+	s := &compactionFollower{compacted: m.Cluster.Compacted, adopt: hooked(m.c.Hooks.AdoptCompaction, m.Router.CompactTo), log: m.log}
 	m.life.Go(s.run)
 	return nil
 }
@@ -204,9 +204,9 @@ func (m *Member) records(self system.NodeRecord) []system.NodeRecord {
 	return all
 }
 
-// awaitShapes waits until this node holds a state of each data shard. Only one that is being removed may not: it may never
+// awaitDescriptors waits until this node holds a state of each data shard. Only one that is being removed may not: it may never
 // get one, and serves nobody until it hears that it has been removed.
-func (m *Member) awaitShapes(ctx context.Context) error {
+func (m *Member) awaitDescriptors(ctx context.Context) error {
 	stop := sayWaiting(ctx, func() {
 		m.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", m.Replicas.Lacking()), slog.Bool("being_removed", m.Roster.Leaving()))
 	})

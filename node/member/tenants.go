@@ -13,7 +13,7 @@ func (m *Member) startTenants() {
 	m.Tenants = tenant.Start(tenant.Config{
 		Self: m.Roster.self, State: m.Cluster.State, Log: m.log,
 		Replica: func(id uint64) tenant.Replica {
-			if d := m.Replicas.Get(id); d != nil && d.Shape().HasShape() && !m.Replicas.Layout().Withdrawn(id) {
+			if d := m.Replicas.Get(id); d != nil && d.Descriptor().HasDescriptor() && !m.Replicas.Layout().Withdrawn(id) {
 				return measuredReplica{d}
 			}
 			return nil

@@ -23,7 +23,7 @@ func (m *Member) startUsage() {
 		},
 		Replica: func(id uint64) (usage.Store, bool) {
 			// The layout omits the withdrawn replicas.
-			if d := m.Replicas.Layout().Shards[id]; d != nil && d.Shape().HasShape() {
+			if d := m.Replicas.Layout().Shards[id]; d != nil && d.Descriptor().HasDescriptor() {
 				return d.Store(), d.Replica().Leader().ReplicaID != 0
 			}
 			return nil, false

@@ -31,18 +31,18 @@ type Metrics struct {
 	// Waiting says why the node does not serve clients yet.
 	Waiting Waiting
 
-	fsync, commit          prometheus.Histogram
-	logBytes, loading      prometheus.Gauge
-	apply                  *prometheus.HistogramVec
-	applySeries            applySeries
-	slowApplies            prometheus.Counter
-	failedProposals        prometheus.Counter
-	slowReads, failedReads prometheus.Counter
-	granted, revoked       prometheus.Counter
-	renewed, expired       prometheus.Counter
-	ttls                   prometheus.Histogram
-	sweepPause, sweepTotal prometheus.Histogram
-	lastSweep              prometheus.Gauge
+	fsync, commit                    prometheus.Histogram
+	logBytes, loading                prometheus.Gauge
+	apply                            *prometheus.HistogramVec
+	applySeries                      applySeries
+	slowApplies                      prometheus.Counter
+	failedProposals                  prometheus.Counter
+	slowReads, failedReads           prometheus.Counter
+	granted, revoked                 prometheus.Counter
+	renewed, expired                 prometheus.Counter
+	ttls                             prometheus.Histogram
+	compactionPause, compactionTotal prometheus.Histogram
+	lastCompaction                   prometheus.Gauge
 }
 
 var (
@@ -89,11 +89,11 @@ func New() *Metrics {
 		expired:     counter(debugging, "server", "lease_expired_total", "Leases that expired."),
 		ttls: histogram(debugging, "lease", "ttl_total",
 			"The TTLs of the leases granted, in seconds.", prometheus.ExponentialBuckets(1, 2, 24)),
-		sweepPause: histogram(debugging, "mvcc", "db_compaction_pause_duration_milliseconds",
+		compactionPause: histogram(debugging, "mvcc", "db_compaction_pause_duration_milliseconds",
 			"Longest step of each physical compaction, in milliseconds.", prometheus.ExponentialBuckets(1, 2, 13)),
-		sweepTotal: histogram(debugging, "mvcc", "db_compaction_total_duration_milliseconds",
+		compactionTotal: histogram(debugging, "mvcc", "db_compaction_total_duration_milliseconds",
 			"Duration of physical compactions, in milliseconds.", prometheus.ExponentialBuckets(100, 2, 14)),
-		lastSweep: prometheus.NewGauge(prometheus.GaugeOpts{
+		lastCompaction: prometheus.NewGauge(prometheus.GaugeOpts{
 			Namespace: debugging, Subsystem: "mvcc", Name: "db_compaction_last",
 			Help: "Unix time of the last physical compaction, or 0 if there was none since startup.",
 		}),
@@ -106,7 +106,7 @@ func New() *Metrics {
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		m.fsync, m.logBytes, m.loading, m.commit, m.apply, m.slowApplies, m.failedProposals, m.slowReads, m.failedReads,
-		m.granted, m.revoked, m.renewed, m.expired, m.ttls, m.sweepPause, m.sweepTotal, m.lastSweep, &m.Waiting,
+		m.granted, m.revoked, m.renewed, m.expired, m.ttls, m.compactionPause, m.compactionTotal, m.lastCompaction, &m.Waiting,
 		m.ClientExpiry.collector("client"), m.PeerExpiry.collector("peer"),
 	)
 	return m
@@ -166,11 +166,11 @@ func (m *Metrics) LeasesEnded(all, expired int) {
 // LeaseRenewed counts a renewal.
 func (m *Metrics) LeaseRenewed() { m.renewed.Inc() }
 
-// Swept measures a removal of compacted versions.
-func (m *Metrics) Swept(took, longest time.Duration) {
-	m.sweepPause.Observe(float64(longest.Milliseconds()))
-	m.sweepTotal.Observe(float64(took.Milliseconds()))
-	m.lastSweep.SetToCurrentTime()
+// PhysicallyCompacted measures a removal of compacted versions.
+func (m *Metrics) PhysicallyCompacted(took, longest time.Duration) {
+	m.compactionPause.Observe(float64(longest.Milliseconds()))
+	m.compactionTotal.Observe(float64(took.Milliseconds()))
+	m.lastCompaction.SetToCurrentTime()
 }
 
 // Gauge registers a gauge whose name gets the prefix "latchkey_".

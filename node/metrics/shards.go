@@ -97,7 +97,7 @@ func (m *Metrics) followShards(cluster *system.Cluster, local *placement.Replica
 		gauge("debugging_mvcc_compact_revision", "The revision of the last compaction, -1 for none.",
 			func() float64 { return newestCompaction(local.Serving()) }),
 		counter("debugging_mvcc_db_compaction_keys_total", "Versions that were removed after compactions.",
-			counted(func(s mvcc.Stats) int64 { return s.Swept })),
+			counted(func(s mvcc.Stats) int64 { return s.PhysicallyCompacted })),
 	} {
 		if err := m.Registry.Register(c); err != nil {
 			return fmt.Errorf("register metrics: %w", err)

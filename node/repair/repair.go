@@ -37,7 +37,7 @@ type Request struct {
 	Name    string
 	Peers   []datadir.Member
 	// Join sends one join request. It is called concurrently for different peers.
-	Join func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error)
+	Join func(ctx context.Context, to datadir.Member, dataDirID string, r *peer.Repair) (datadir.Identity, error)
 	Log  *slog.Logger
 }
 
@@ -70,10 +70,10 @@ func (r *Request) run(ctx context.Context, request peer.Repair) error {
 	}
 }
 
-func (r *Request) ask(ctx context.Context, p datadir.Member, instance string, request peer.Repair, admitted chan<- datadir.Identity) {
+func (r *Request) ask(ctx context.Context, p datadir.Member, dataDirID string, request peer.Repair, admitted chan<- datadir.Identity) {
 	var sometimes *rate.Sometimes
 	for last := ""; ctx.Err() == nil; timing.Sleep(ctx, askPause) {
-		id, err := r.Join(ctx, p, instance, &request)
+		id, err := r.Join(ctx, p, dataDirID, &request)
 		if err == nil {
 			admitted <- id
 			return

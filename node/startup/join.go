@@ -25,7 +25,7 @@ const joinPause = time.Second
 
 // joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good.
 // instance is that of the node's data directory.
-func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.Identity, err error) {
+func (s *Startup) joinCluster(ctx context.Context, dataDirID string) (_ datadir.Identity, err error) {
 	c := s.c.Flags
 	if err := join.CheckJoinable(c); err != nil {
 		return datadir.Identity{}, err
@@ -35,7 +35,7 @@ func (s *Startup) joinCluster(ctx context.Context, instance string) (_ datadir.I
 	if err != nil {
 		return datadir.Identity{}, err
 	}
-	ask := s.newJoiner(instance, secure)
+	ask := s.newJoiner(dataDirID, secure)
 	if c.ClusterToken == config.DefaultClusterToken {
 		var guest *peer.Guest
 		guest, err = ask.BecomeGuest()
@@ -90,6 +90,6 @@ func (s *Startup) askToJoin(ctx context.Context, ask *join.Client, to datadir.Me
 }
 
 // newJoiner returns the join client of a data directory's instance.
-func (s *Startup) newJoiner(instance string, secure ports.PeerTLS) *join.Client {
-	return join.NewClient(join.Config{Flags: s.c.Flags, TLS: secure, Redirect: s.c.RedirectPeers, Log: s.c.Log}, instance)
+func (s *Startup) newJoiner(dataDirID string, secure ports.PeerTLS) *join.Client {
+	return join.NewClient(join.Config{Flags: s.c.Flags, TLS: secure, Redirect: s.c.RedirectPeers, Log: s.c.Log}, dataDirID)
 }

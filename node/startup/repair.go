@@ -117,9 +117,9 @@ func (s *Startup) newRepairRequest(secure ports.PeerTLS) *repair.Request {
 	c, common := s.c.Flags, s.newJoiner("", secure)
 	return &repair.Request{
 		Repairs: s.repairs, Name: c.Name, Peers: identity.ListedPeers(c), Log: s.c.Log,
-		Join: func(ctx context.Context, to datadir.Member, instance string, r *peer.Repair) (datadir.Identity, error) {
+		Join: func(ctx context.Context, to datadir.Member, dataDirID string, r *peer.Repair) (datadir.Identity, error) {
 			ask := *common
-			ask.Request.DataDirID, ask.Request.Repair = instance, r
+			ask.Request.DataDirID, ask.Request.Repair = dataDirID, r
 			id, err := s.askToJoin(ctx, &ask, to)
 			id.LogShards = cmp.Or(uint64(c.LogShards), id.LogShards)
 			return id, err

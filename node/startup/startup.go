@@ -90,7 +90,7 @@ func (s *Startup) OpenDir(ctx context.Context, migrate datadir.Migration) (*data
 	}
 	// Open calls Join only if the directory has neither data nor a backup. It also repeats an unfinished join.
 	if decide(c, directory{}) == modeJoin {
-		open.Join = func(instance string) (datadir.Identity, error) { return s.joinCluster(ctx, instance) }
+		open.Join = func(dataDirID string) (datadir.Identity, error) { return s.joinCluster(ctx, dataDirID) }
 	}
 	dir, err := datadir.Open(open)
 	if err != nil {
@@ -111,8 +111,8 @@ type Peering struct {
 	Backups store.Store
 }
 
-// Prepare returns the guard against a second cluster, which must see the mesh's calls, and peer.Config.Status.
-func (s *Startup) Prepare(p Peering) (guard *bootstrap.Checker, status func() ([]byte, error)) {
+// Prepare returns the checker that prevents a second cluster, which must see the mesh's calls, and peer.Config.Status.
+func (s *Startup) Prepare(p Peering) (checker *bootstrap.Checker, status func() ([]byte, error)) {
 	s.member, s.peerTLS, s.backups = p.Member, p.TLS, p.Backups
 	s.checker = s.newChecker(p.Mesh)
 	if !s.auto() {

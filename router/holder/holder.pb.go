@@ -7,12 +7,11 @@
 package holder
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -323,7 +322,7 @@ func (*Query_FeedPoll) isQuery_Query() {}
 
 func (*Query_ScopedBarrier) isQuery_Query() {}
 
-// Scope is a shard.Scope.
+// Scope is a contract.Scope.
 type Scope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         int64                  `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -1060,7 +1059,7 @@ type Answer struct {
 	// session names a new pin or feed.
 	Session uint64 `protobuf:"varint,6,opt,name=session,proto3" json:"session,omitempty"`
 	Frame   *Frame `protobuf:"bytes,7,opt,name=frame,proto3" json:"frame,omitempty"`
-	// retained_bytes and current_bytes are the shard's size after a sweep.
+	// retained_bytes and current_bytes are the shard's size after a physical compaction.
 	RetainedBytes int64 `protobuf:"varint,8,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
 	CurrentBytes  int64 `protobuf:"varint,9,opt,name=current_bytes,json=currentBytes,proto3" json:"current_bytes,omitempty"`
 	// confirmed is the result of a scoped barrier.

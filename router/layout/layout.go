@@ -68,7 +68,7 @@ func (l *Layout) Retire() { l.replace() }
 // Lacking returns the shards whose local replicas hold no state yet, in ascending order.
 func (l *Layout) Lacking() (shards []uint64) {
 	for id, d := range l.Shards {
-		if !d.Shape().HasShape() {
+		if !d.Descriptor().HasDescriptor() {
 			shards = append(shards, id)
 		}
 	}

@@ -23,12 +23,12 @@ import (
 type Leader interface {
 	leases
 	transactions
-	Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (result any, err error)
+	Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (result any, err error)
 	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
 	Confirm(ctx context.Context) (index uint64, err error)
 	CommitBound(ctx context.Context) (index uint64, err error)
 	CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
-	Raise(ctx context.Context, f shard.Fence) (index uint64, err error)
+	Raise(ctx context.Context, f shard.AuthBarrier) (index uint64, err error)
 	CompactTo(ctx context.Context, rev int64) error
 }
 
@@ -61,7 +61,7 @@ type leases interface {
 
 // transactions has the steps of cross-shard transactions.
 type transactions interface {
-	Take(ctx context.Context, g *shard.Guard, s *shard.Step) (result any, err error)
+	Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (result any, err error)
 	Finish(ctx context.Context, list []commit.Finish) error
 	Abort(ctx context.Context, id commit.ID) (commit.Outcome, error)
 	ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error)
@@ -77,8 +77,8 @@ type Leaders interface {
 	// Open asks a node whether it still coordinates a transaction; false where it does not
 	// answer.
 	Open(ctx context.Context, id commit.ID) bool
-	// CloseRevision has a node promise all keys of shards that it leads up to rev, in one call.
-	// It returns, by shard, the indexes of what was promised; the rest is not, or not in time.
+	// CloseRevision has a node close rev for all keys of shards that it leads, in one call.
+	// It returns a log index for each shard that has closed rev in time.
 	CloseRevision(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
 }
 

@@ -81,7 +81,7 @@ func (l *Leaders) At(shardID uint64) (node uint64) {
 	return l.NodeOf(shardID, known.ReplicaID)
 }
 
-// CloseRevision has a node promise all keys of shards that it leads.
+// CloseRevision has a node close a revision for all keys of shards that it leads.
 func (l *Leaders) CloseRevision(ctx context.Context, node uint64, rev int64, shards []uint64) (map[uint64]uint64, error) {
 	request := binary.AppendVarint([]byte{methodCloseRevisions}, rev)
 	request = binary.AppendUvarint(request, uint64(len(shards)))
@@ -125,7 +125,7 @@ func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, arg
 }
 
 // Take hands a step of a transaction to the leader. What came of it this node's replica tells.
-func (l *remoteLeader) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, error) {
+func (l *remoteLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
 	return l.data.ForwardStep(ctx, l.forward, g, s)
 }
 
@@ -194,8 +194,8 @@ func (l *shardCalls) CloseRevision(ctx context.Context, rev int64, reads []keys.
 	})
 }
 
-// Raise raises the shard's fence.
-func (l *shardCalls) Raise(ctx context.Context, f shard.Fence) (index uint64, err error) {
+// Raise raises the shard's auth epoch barrier.
+func (l *shardCalls) Raise(ctx context.Context, f shard.AuthBarrier) (index uint64, err error) {
 	return l.index(ctx, methodRaise, func(dst []byte) []byte {
 		return appendBool(binary.AppendUvarint(dst, f.Epoch), f.Closed)
 	})

@@ -63,14 +63,14 @@ func (s *Server) closeRevisions(ctx context.Context, r *reader) ([]byte, error) 
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type promised struct {
+	type closed struct {
 		id, index uint64
 		err       error
 	}
-	answers := make(chan promised, len(wanted))
+	answers := make(chan closed, len(wanted))
 	asking.Go(func() {
 		shard.CloseRevisionOnEach(ctx, rev, wanted, func(d *shard.Data, index uint64, err error) {
-			answers <- promised{d.Replica().ShardID(), index, err}
+			answers <- closed{d.Replica().ShardID(), index, err}
 		})
 	})
 	var rest []byte
@@ -163,7 +163,7 @@ func serveCloseRevision(d leader.Leader, r *reader) action {
 }
 
 func serveRaise(d leader.Leader, r *reader) action {
-	f := shard.Fence{Epoch: r.uvarint(), Closed: r.bool()}
+	f := shard.AuthBarrier{Epoch: r.uvarint(), Closed: r.bool()}
 	return indexed(func(ctx context.Context) (uint64, error) { return d.Raise(ctx, f) })
 }
 

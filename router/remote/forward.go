@@ -54,7 +54,7 @@ type forwarded struct {
 }
 
 // Write puts a request through the leader's log. This node's replica reports the outcome.
-func (l *remoteLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+func (l *remoteLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
 	if l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
 		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
 			return result, err
@@ -63,9 +63,9 @@ func (l *remoteLeader) Write(ctx context.Context, g *shard.Guard, kind shard.Kin
 	return l.data.Forward(ctx, l.forward, g, kind, request)
 }
 
-func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
 	return shard.ForwardBy(request, func(payload []byte) (any, error) {
-		o := l.WriteBatch(ctx, []shard.Sent{{Guard: g, Kind: kind, Request: payload}}, nil)[0]
+		o := l.WriteBatch(ctx, []shard.Sent{{Precondition: g, Kind: kind, Request: payload}}, nil)[0]
 		return o.Result, o.Err
 	})
 }

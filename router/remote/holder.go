@@ -37,16 +37,16 @@ type remoteHolder struct {
 }
 
 // Write has the holder put a request through the log, and returns the result.
-func (h *remoteHolder) Write(ctx context.Context, g *shard.Guard, kind shard.Kind, request proto.Message) (any, error) {
+func (h *remoteHolder) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {
 		return nil, err
 	}
-	return h.metered(ctx).write(ctx, shard.Sent{Guard: g, Kind: kind, Request: payload})
+	return h.metered(ctx).write(ctx, shard.Sent{Precondition: g, Kind: kind, Request: payload})
 }
 
 // Take has the holder take a step of a transaction, and returns the result.
-func (h *remoteHolder) Take(ctx context.Context, g *shard.Guard, s *shard.Step) (any, error) {
+func (h *remoteHolder) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
 	return h.write(ctx, s.Sent(g))
 }
 

@@ -107,8 +107,8 @@ type cluster struct {
 	diskFull atomic.Bool
 	// stopped is a shard whose Raft messages are all lost, or 0.
 	stopped atomic.Uint64
-	// unswept keeps the shards from taking over compactions.
-	unswept atomic.Bool
+	// pendingCompaction keeps the shards from taking over compactions.
+	pendingCompaction atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -96,14 +96,14 @@ func (p *process) hooks() member.Hooks {
 	h := member.Hooks{
 		ManualLeaders: c.options.scripted, DirectLinks: c.options.scripted, ManualPlacement: !c.options.driver,
 		Oracle: func(o member.Oracle) member.Oracle { return oracle{o, p} },
-		Sweep: func(sweep member.Sweep) member.Sweep {
+		AdoptCompaction: func(compactPhysically member.AdoptCompaction) member.AdoptCompaction {
 			return func(ctx context.Context, rev int64) error {
-				for c.unswept.Load() {
+				for c.pendingCompaction.Load() {
 					if !pause(ctx, 100*time.Millisecond) {
 						return context.Cause(ctx)
 					}
 				}
-				return sweep(ctx, rev)
+				return compactPhysically(ctx, rev)
 			}
 		},
 		Reschedule: func(reschedule func()) func() {

@@ -40,7 +40,7 @@ func (c *cluster) sessionOnA() int64 {
 }
 
 // proposing makes one attempt at a command on node 1, without a gateway's checks.
-func (c *cluster) proposing(g *shard.Guard, command *lockcmd.Command) *later[*lockcmd.Result] {
+func (c *cluster) proposing(g *shard.Precondition, command *lockcmd.Command) *later[*lockcmd.Result] {
 	return meanwhile(func() (*lockcmd.Result, error) {
 		got, err := c.node(1).shards()[shardA].Write(c.ctx, g, shard.KindLock, command)
 		result, _ := got.(*lockcmd.Result)
@@ -53,7 +53,7 @@ func (c *cluster) restartsTimer(id int64, fn func()) bool {
 	c.tb.Helper()
 	remaining := func() time.Duration {
 		d := c.node(1).shards()[shardA]
-		life, ok, err := d.TimeToLive(c.ctx, shard.AuthEpoch(d.Fence().Epoch), id, false)
+		life, ok, err := d.TimeToLive(c.ctx, shard.AuthEpoch(d.AuthBarrier().Epoch), id, false)
 		if !ok {
 			c.tb.Fatalf("lease %d is missing: %v", id, err)
 		}
@@ -204,7 +204,7 @@ func TestAcquireRenewsOnlyWithPermission(t *testing.T) {
 				c.tb.Errorf("lease %d: renewed %v, %v", id, renewed, w.Err)
 			}
 		}
-		for name, g := range map[string]*shard.Guard{"no guard": nil, "old epoch": {Epoch: p.shards()[shardA].Fence().Epoch - 1}} {
+		for name, g := range map[string]*shard.Precondition{"no guard": nil, "old epoch": {Epoch: p.shards()[shardA].AuthBarrier().Epoch - 1}} {
 			if c.restartsTimer(1, func() { _, _ = c.proposing(g, renewingCommand("a/lock", 1)).wait() }) {
 				c.tb.Errorf("%s: the lease was renewed", name)
 			}

@@ -30,7 +30,7 @@ func TestCompactedForAllShardsAtOnce(t *testing.T) {
 		for _, n := range c.nodes {
 			c.place(shardA+n.id-1, n)
 		}
-		c.unswept.Store(true)
+		c.pendingCompaction.Store(true)
 		old := c.node(1).put(t, "a/x", "1")
 		for _, key := range []string{"a/x", "b/x", "c/x", "d/x"} {
 			c.node(2).put(t, key, "2")
@@ -51,7 +51,7 @@ func TestCompactedForAllShardsAtOnce(t *testing.T) {
 // A read has its revision. Before it reads, others write, compact above it, and the
 // shard sweeps. It takes a newer revision; the client, who asked for none, must not
 // hear of compactions.
-func TestReadOvertakenByASweep(t *testing.T) {
+func TestReadOvertakenByAPhysicalCompaction(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
 		var promises calls
@@ -129,7 +129,7 @@ func TestCaughtUpWatchOfAnIdleShard(t *testing.T) {
 
 // A node that knows of a compaction in one shard, and of nothing above it in another,
 // has no revision of its own to answer a serializable read from.
-func TestSerializableReadBehindASweep(t *testing.T) {
+func TestSerializableReadBehindAPhysicalCompaction(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
 		c.net.setDecide(func(l link, system bool, m *raftpb.Message) fate {

@@ -178,7 +178,7 @@ func (c *cluster) leaseAt(shard uint64) int64 { return c.leasesAt(shard, 1)[0] }
 
 // leasesAt returns n ids whose home is a shard.
 func (c *cluster) leasesAt(shard uint64, n int) (ids []int64) {
-	owned := c.node(1).shards()[shard].Shape().Owned
+	owned := c.node(1).shards()[shard].Descriptor().Owned
 	for id := int64(1); len(ids) < n; id++ {
 		if owned.Covers(keys.LeasePositions(id)) {
 			ids = append(ids, id)
@@ -190,7 +190,7 @@ func (c *cluster) leasesAt(shard uint64, n int) (ids []int64) {
 // homeOf returns the shard that is the home of a lease.
 func (c *cluster) homeOf(id int64) uint64 {
 	for shardID, d := range c.node(1).shards() {
-		if d.Shape().Owned.Covers(keys.LeasePositions(id)) {
+		if d.Descriptor().Owned.Covers(keys.LeasePositions(id)) {
 			return shardID
 		}
 	}
@@ -223,14 +223,14 @@ func (p *process) attach(tb testing.TB, key string, id int64) error {
 // agree waits until all replicas of a shard have applied the same and swept as far.
 func (c *cluster) agree(ctx context.Context, id uint64) error {
 	for {
-		indexes, swept := make(map[uint64]bool), make(map[int64]bool)
+		indexes, physicallyCompacted := make(map[uint64]bool), make(map[int64]bool)
 		for _, p := range c.alive() {
 			if d := p.shards()[id]; d != nil {
 				indexes[d.Replica().Applied()] = true
-				swept[d.Store().Compacted()] = true
+				physicallyCompacted[d.Store().Compacted()] = true
 			}
 		}
-		if len(indexes) == 1 && len(swept) == 1 {
+		if len(indexes) == 1 && len(physicallyCompacted) == 1 {
 			return nil
 		}
 		if !pause(ctx, 10*time.Millisecond) {

@@ -245,7 +245,7 @@ func TestHashesWaitForHolds(t *testing.T) {
 
 // A compaction is acknowledged while a transaction holds keys below it. The shard takes it
 // over when the changes of the transaction are there.
-func TestSweepsWaitForHolds(t *testing.T) {
+func TestPhysicalCompactionWaitsForKeyLocks(t *testing.T) {
 	coordinated(t, func(c *cluster) {
 		t := c.tb
 		p := c.node(1)
@@ -263,7 +263,7 @@ func TestSweepsWaitForHolds(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, n := range c.nodes {
 			d := n.running().shards()[shardB]
-			if err := d.AwaitSwept(t.Context(), last); err != nil {
+			if err := d.AwaitPhysicalCompaction(t.Context(), last); err != nil {
 				t.Fatal(err)
 			}
 			if got := d.Store().Compacted(); got != last {

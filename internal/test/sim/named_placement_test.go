@@ -156,7 +156,7 @@ func TestReplayedWritesAreNoLoad(t *testing.T) {
 		c.startMove(shardA, 0, 4)
 		c.eventually("the replica has its snapshot", func() bool {
 			d := c.node(4).local.Get(shardA)
-			return d != nil && d.Shape().HasShape()
+			return d != nil && d.Descriptor().HasDescriptor()
 		})
 		heal := c.drop(shardA, func(l link, _ *raftpb.Message) bool { return l.to == 4 })
 		for range 100 {

@@ -93,7 +93,7 @@ func TestReleasesFindRoomInAFullQueue(t *testing.T) {
 		}
 		synctest.Wait()
 		fill(raft.Release)
-		admitted = append(admitted, meanwhile(func() (any, error) { return d.Raise(c.ctx, shard.Fence{}) }))
+		admitted = append(admitted, meanwhile(func() (any, error) { return d.Raise(c.ctx, shard.AuthBarrier{}) }))
 		retried := c.node(2).putting(c.ctx, "k", "")
 		time.Sleep(100 * time.Millisecond)
 		resume()

@@ -42,7 +42,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		return err
 	},
 	"Raise": func(ctx context.Context, l leader.Leader) error {
-		_, err := l.Raise(ctx, shard.Fence{Epoch: 1})
+		_, err := l.Raise(ctx, shard.AuthBarrier{Epoch: 1})
 		return err
 	},
 	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.CompactTo(ctx, 1) },
@@ -104,7 +104,7 @@ var writeCalls = map[string]func(context.Context, *shard.Data) error{
 		return d.WriteForwarded(ctx, shard.Sent{ID: raft.CommandID{Gateway: 1, Sequence: forwarded.Add(1)}, Kind: shard.KindPut, Request: request})
 	},
 	"guarded Write": func(ctx context.Context, d *shard.Data) error {
-		_, err := d.Write(ctx, &shard.Guard{}, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: idOfProof})
+		_, err := d.Write(ctx, &shard.Precondition{}, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: idOfProof})
 		return err
 	},
 }

@@ -26,7 +26,7 @@ func revokeRole() *pb.InternalRaftRequest {
 }
 
 // Neither the node that revokes nor the user's gateway, which has not heard of it, holds the user's keys.
-func TestRevocationFencesRemoteShards(t *testing.T) {
+func TestRevocationRaisesTheBarrierOfRemoteShards(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		gate.enableUsers(c.tb)
 		stale := c.at(6)

@@ -194,7 +194,7 @@ func TestRenewalWaitsForAFreezeOrAnAuthChange(t *testing.T) {
 			return d.Write(ctx, nil, shard.KindFreeze, &reshardcmd.Step{Reshard: 1})
 		},
 		shard.ErrOutdated: func(ctx context.Context, d *shard.Data) (any, error) {
-			return d.Raise(ctx, shard.Fence{Epoch: 1, Closed: true})
+			return d.Raise(ctx, shard.AuthBarrier{Epoch: 1, Closed: true})
 		},
 	} {
 		withBacklog(t, func(c *cluster) {

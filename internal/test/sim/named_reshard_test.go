@@ -268,7 +268,7 @@ func TestTargetTakesOnlyChunks(t *testing.T) {
 	resharding(t, func(c *cluster) {
 		o, resume := c.holdAt("caught up", c.splitB)
 		d := c.leader(c.ctx, firstTarget).local.Get(firstTarget)
-		if _, err := d.Raise(c.ctx, shard.Fence{Epoch: 9, Closed: true}); !errors.Is(err, shard.ErrFrozen) {
+		if _, err := d.Raise(c.ctx, shard.AuthBarrier{Epoch: 9, Closed: true}); !errors.Is(err, shard.ErrFrozen) {
 			c.tb.Errorf("raise: %v", err)
 		}
 		// Neither does a duplicate of the first chunk, or an early Activate.
@@ -276,7 +276,7 @@ func TestTargetTakesOnlyChunks(t *testing.T) {
 		if err := c.command(firstTarget, shard.KindCopy, duplicate); err != nil {
 			c.tb.Error(err)
 		}
-		if c.step(firstTarget, shard.KindActivate, firstTarget); d.Shape().HasShape() {
+		if c.step(firstTarget, shard.KindActivate, firstTarget); d.Descriptor().HasDescriptor() {
 			c.tb.Error("the target is active before its seal")
 		}
 		resume()
@@ -286,20 +286,20 @@ func TestTargetTakesOnlyChunks(t *testing.T) {
 }
 
 // A change of users during the freeze reaches the targets, and one before it is inherited.
-func TestTargetsAreFenced(t *testing.T) {
+func TestTargetsHaveTheAuthBarrier(t *testing.T) {
 	resharding(t, func(c *cluster) {
 		t, p := c.tb, c.node(1)
 		p.enableUsers(t)
-		fenced := func() {
+		wantBarrier := func() {
 			t.Helper()
 			for id, d := range p.shards() {
-				if f := d.Fence(); f.Epoch != p.cluster.State().Auth.Epoch || !f.Closed {
+				if f := d.AuthBarrier(); f.Epoch != p.cluster.State().Auth.Epoch || !f.Closed {
 					t.Errorf("shard %d has %+v at epoch %d", id, f, p.cluster.State().Auth.Epoch)
 				}
 			}
 		}
 		p.splitting("a/m").commits()
-		fenced()
+		wantBarrier()
 		o, resume := c.holdAt("sealed", c.splitB)
 		changed := meanwhile(func() (none struct{}, err error) {
 			p.change(t, &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: "u", Role: "r"}})
@@ -309,7 +309,7 @@ func TestTargetsAreFenced(t *testing.T) {
 		resume()
 		o.commits()
 		must(t, changed)
-		fenced()
+		wantBarrier()
 	})
 }
 
@@ -443,7 +443,7 @@ func TestReshardsAndMembers(t *testing.T) {
 		c.splitB().commits()
 		c.awaitTidy()
 		for id, d := range learner.running().shards() {
-			if _, voters := p.replica(id).Voters(); len(voters) != 3 || !d.Shape().HasShape() {
+			if _, voters := p.replica(id).Voters(); len(voters) != 3 || !d.Descriptor().HasDescriptor() {
 				t.Errorf("shard %d has the voters %v", id, voters)
 			}
 		}
@@ -492,7 +492,7 @@ func TestWatchFollowsASplit(t *testing.T) {
 func TestQuietWatchSurvivesAReshard(t *testing.T) {
 	resharding(t, func(c *cluster) {
 		t, p := c.tb, c.node(1)
-		c.unswept.Store(true)
+		c.pendingCompaction.Store(true)
 		watchers := []*watcher{c.watchSpan(c.node(3), "b/x", ""), c.watchSpan(c.node(3), "b/x", "c/x")}
 		p.put(t, "b/a", "1")
 		rev := p.put(t, "b/a", "2")

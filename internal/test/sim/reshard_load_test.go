@@ -23,7 +23,7 @@ func (c *cluster) checkOwners() {
 		state := p.cluster.State()
 		for id, d := range p.local.Running() {
 			stage := d.Stage()
-			if state.Aborted(id) && d.Shape().HasShape() {
+			if state.Aborted(id) && d.Descriptor().HasDescriptor() {
 				c.tb.Errorf("node %d: shard %d is active, and its reshard was aborted", p.node.id, id)
 			}
 			gone, retired := state.Retired[id]

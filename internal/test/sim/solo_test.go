@@ -74,7 +74,7 @@ func solo(t *testing.T, fn func(c *cluster)) {
 func TestReadThatMeetsTheOrder(t *testing.T) {
 	solo(t, func(c *cluster) {
 		t := c.tb
-		c.unswept.Store(true)
+		c.pendingCompaction.Store(true)
 		old := c.node(1).put(t, "x", "1")
 		c.node(1).put(t, "x", "2")
 		if err := c.agree(t.Context(), shardmap.FirstDataShard); err != nil {
@@ -91,7 +91,7 @@ func TestReadThatMeetsTheOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.node(1).compact(t, c.node(1).put(t, "x", "3"))
-		if c.node(3).shards()[shardmap.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[shardmap.FirstDataShard].Descriptor().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		read := meanwhile(func() (*pb.RangeResponse, error) {
@@ -121,7 +121,7 @@ func TestCompactionThatMeetsTheOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.node(3).shards()[shardmap.FirstDataShard].Shape().Ordered {
+		if c.node(3).shards()[shardmap.FirstDataShard].Descriptor().Ordered {
 			c.unshown("node 3 knows of the order")
 		}
 		compaction := meanwhile(func() (*pb.CompactionResponse, error) {

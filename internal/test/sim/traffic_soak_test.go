@@ -85,7 +85,7 @@ func (c *cluster) cycleLocks(routing bool) cost {
 	sessions := make([]int64, shards)
 	for shard := range sessions {
 		leader := c.leader(ctx, shardmap.FirstDataShard+uint64(shard))
-		for owned := leader.shards()[shardmap.FirstDataShard+uint64(shard)].Shape().Owned; sessions[shard] == 0 || !owned.Covers(keys.LeasePositions(sessions[shard])); {
+		for owned := leader.shards()[shardmap.FirstDataShard+uint64(shard)].Descriptor().Owned; sessions[shard] == 0 || !owned.Covers(keys.LeasePositions(sessions[shard])); {
 			sessions[shard] = c.rnd.Int64()
 		}
 		leader.grant(c.tb, sessions[shard], 3600)

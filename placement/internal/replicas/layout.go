@@ -81,7 +81,7 @@ func (s *Set) publishPartialLocked(state *system.State) {
 	usable := maps.Clone(s.Running())
 	maps.DeleteFunc(usable, func(id uint64, d *shard.Data) bool {
 		replicaID := d.Replica().ReplicaID()
-		return s.bypassed[id].Withdraws() || !d.Shape().HasShape() ||
+		return s.bypassed[id].Withdraws() || !d.Descriptor().HasDescriptor() ||
 			replicaID == state.Shards[id].Joining || state.Leaves(id, replicaID) || state.Dropped(id, replicaID)
 	})
 	old := s.Layout()
@@ -97,7 +97,7 @@ func (s *Set) publishPartialLocked(state *system.State) {
 func (s *Set) awaitsTargetsLocked(old, state *system.State) bool {
 	awaited := slices.ContainsFunc(state.Map, func(p shardmap.Span) bool {
 		d := s.Get(p.Shard)
-		return !old.Active(p.Shard) && d != nil && !d.Shape().HasShape() && state.Shards[p.Shard].Born[d.Replica().ReplicaID()] != 0
+		return !old.Active(p.Shard) && d != nil && !d.Descriptor().HasDescriptor() && state.Shards[p.Shard].Born[d.Replica().ReplicaID()] != 0
 	})
 	if !awaited {
 		return false
@@ -134,7 +134,7 @@ func (s *Set) Groups() map[uint64]*raft.Replica {
 		return groups
 	}
 	for id, d := range s.Running() {
-		if state.Active(id) && d.Shape().HasShape() && !state.Dropped(id, d.Replica().ReplicaID()) {
+		if state.Active(id) && d.Descriptor().HasDescriptor() && !state.Dropped(id, d.Replica().ReplicaID()) {
 			groups[id] = d.Replica()
 		}
 	}

@@ -37,11 +37,11 @@ func (s *Set) AwaitLeaders(ctx context.Context) error {
 		}
 		ready := true
 		for id, d := range s.Serving() {
-			ok, err := s.giveShape(ctx, d, state)
+			ok, err := s.giveDescriptor(ctx, d, state)
 			if err != nil {
-				return false, fmt.Errorf("give shard %d its shape: %w", id, err)
+				return false, fmt.Errorf("give shard %d its descriptor: %w", id, err)
 			}
-			down := d.Shape().HasShape() && !hasLeader(d.Replica()) && time.Now().After(deadline)
+			down := d.Descriptor().HasDescriptor() && !hasLeader(d.Replica()) && time.Now().After(deadline)
 			ready = ready && (down || ok && d.Replica().Recovered())
 		}
 		return ready, nil
@@ -97,23 +97,23 @@ func hasLeader(r *raft.Replica) bool {
 	return r.Serving() != 0 || leader != 0 && leader != r.ReplicaID()
 }
 
-// shapeLoop runs until the node's first replicas have their descriptors, and updates the layout as these
+// descriptorLoop runs until the node's first replicas have their descriptors, and updates the layout as these
 // arrive. With partial replication it also proposes them, because AwaitLeaders does not wait for that.
-func (s *Set) shapeLoop(ctx context.Context) {
+func (s *Set) descriptorLoop(ctx context.Context) {
 	last := -1
 	err := poll(ctx, func() (bool, error) {
 		state, _ := s.c.State()
 		lacking := 0
 		for id, d := range s.Running() {
-			if !state.Initial(id) || s.c.First[d.Replica().ReplicaID()] == 0 || d.Shape().HasShape() {
+			if !state.Initial(id) || s.c.First[d.Replica().ReplicaID()] == 0 || d.Descriptor().HasDescriptor() {
 				continue
 			}
 			lacking++
 			if !s.partial(state) {
 				continue
 			}
-			if _, err := s.giveShape(ctx, d, state); err != nil && !errors.Is(err, raft.ErrStopped) {
-				return false, fmt.Errorf("give shard %d its shape: %w", id, err)
+			if _, err := s.giveDescriptor(ctx, d, state); err != nil && !errors.Is(err, raft.ErrStopped) {
+				return false, fmt.Errorf("give shard %d its descriptor: %w", id, err)
 			}
 		}
 		if lacking != last {
@@ -151,11 +151,11 @@ func poll(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// giveShape gives one of the cluster's first shards its descriptor if this node leads it; Activate does
+// giveDescriptor gives one of the cluster's first shards its descriptor if this node leads it; Activate does
 // that for the others. It reports whether the shard has one, and a leader.
-func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State) (ready bool, err error) {
+func (s *Set) giveDescriptor(ctx context.Context, d *shard.Data, state *system.State) (ready bool, err error) {
 	r := d.Replica()
-	if d.Shape().HasShape() {
+	if d.Descriptor().HasDescriptor() {
 		return hasLeader(r), nil
 	}
 	if r.Serving() == 0 || !state.Initial(r.ShardID()) || !state.Active(r.ShardID()) {
@@ -163,12 +163,12 @@ func (s *Set) giveShape(ctx context.Context, d *shard.Data, state *system.State)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*s.c.Election, raft.ErrTimeout)
 	defer cancel()
-	// The revision comes first: no node serves clients before the shard has its shape.
+	// The revision comes first: no node serves clients before the shard has its descriptor.
 	if rev := state.Cluster.FirstRevision; rev > 0 {
 		err = d.CompactTo(ctx, rev)
 	}
 	if err == nil {
-		err = d.GiveShape(ctx, shard.Shape{Ordered: state.Order.Begun, Owned: state.Map.Owned(r.ShardID())})
+		err = d.GiveDescriptor(ctx, shard.Descriptor{Ordered: state.Order.Begun, Owned: state.Map.Owned(r.ShardID())})
 	}
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrNotApplied) || errors.Is(err, raft.ErrTimeout) {
 		err = nil // the next pass retries

@@ -99,7 +99,7 @@ func (s *Set) Start() error {
 	}
 	s.life.Go(s.follow)
 	s.life.Go(s.wipeLoop)
-	s.life.Go(s.shapeLoop)
+	s.life.Go(s.descriptorLoop)
 	return nil
 }
 

@@ -83,7 +83,7 @@ func (s *Set) obsolete(state *system.State, shardID, replicaID uint64) bool {
 	descendants, known := state.Descendants(shardID)
 	return retired && known && !slices.ContainsFunc(descendants, func(id uint64) bool {
 		d := s.Get(id)
-		return state.ReplicaOf(id, s.c.Self) != 0 && (d == nil || !d.Shape().HasShape())
+		return state.ReplicaOf(id, s.c.Self) != 0 && (d == nil || !d.Descriptor().HasDescriptor())
 	})
 }
 
@@ -153,5 +153,5 @@ func addCounters(sum *mvcc.Stats, d *shard.Data) {
 	sum.Ranges += s.Ranges
 	sum.Txns += s.Txns
 	sum.PutBytes += s.PutBytes
-	sum.Swept += s.Swept
+	sum.PhysicallyCompacted += s.PhysicallyCompacted
 }

@@ -74,7 +74,7 @@ func TestRetiredShardOutlivesTheCopy(t *testing.T) {
 		activate := func(id uint64) {
 			t.Helper()
 			check(t, s.Get(id).Replica().AwaitServing(t.Context()))
-			check(t, s.Get(id).GiveShape(t.Context(), shard.Shape{Owned: keys.NewSet(keys.Span{})}))
+			check(t, s.Get(id).GiveDescriptor(t.Context(), shard.Descriptor{Owned: keys.NewSet(keys.Span{})}))
 		}
 		if !wipe() {
 			t.Fatal("the source was not started")

@@ -241,7 +241,7 @@ func (c *copier) counters() *reshardcmd.Seal {
 	for _, s := range c.sources {
 		seal.Revision = max(seal.Revision, s.Store().Rev())
 		seal.Granted = max(seal.Granted, s.LeaseTable().Granted())
-		if f := s.Fence(); f.Epoch > seal.GetFenceEpoch() {
+		if f := s.AuthBarrier(); f.Epoch > seal.GetFenceEpoch() {
 			seal.FenceEpoch, seal.FenceClosed = f.Epoch, f.Closed
 		}
 		// The lowest, because a source that froze early may be below another's compaction, and its watchers with it.

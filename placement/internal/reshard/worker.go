@@ -85,7 +85,7 @@ func (w *worker) run(ctx context.Context) error {
 func (w *worker) serves(state *system.State) bool {
 	return w.d.c.Replicas.Layout().State.Cluster.Epoch > w.epoch && !slices.ContainsFunc(w.plan.Targets, func(id uint64) bool {
 		d := w.d.c.Replicas.Get(id)
-		return state.Active(id) && d != nil && !d.Shape().HasShape()
+		return state.Active(id) && d != nil && !d.Descriptor().HasDescriptor()
 	})
 }
 

@@ -38,7 +38,7 @@ func startSource(t *testing.T) *shard.Data {
 		check(t, db.Close())
 	})
 	check(t, d.Replica().AwaitServing(t.Context()))
-	check(t, d.GiveShape(t.Context(), shard.Shape{Owned: keys.NewSet(keys.Span{})}))
+	check(t, d.GiveDescriptor(t.Context(), shard.Descriptor{Owned: keys.NewSet(keys.Span{})}))
 	return d
 }
 

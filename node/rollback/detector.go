@@ -76,7 +76,7 @@ type Detector struct {
 	finished, checked, detected atomic.Bool
 }
 
-// New returns a guard, which the caller must run.
+// New returns a detector, which the caller must run.
 func New(c Config) *Detector {
 	g := &Detector{c: c, started: time.Now(), admitted: make(chan struct{}), turn: make(chan struct{}, 1)}
 	g.admit = sync.OnceFunc(func() { close(g.admitted) })

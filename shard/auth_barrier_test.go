@@ -16,7 +16,7 @@ import (
 )
 
 // The auth epoch barrier rejects commands from earlier epochs, but only while it is enforced.
-func TestFence(t *testing.T) {
+func TestAuthBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
@@ -30,35 +30,35 @@ func TestFence(t *testing.T) {
 			{KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")}},
 			{KindTxn, &pb.TxnRequest{}},
 		}
-		plain, guarded := Guard{}, func(epoch uint64) Guard { return Guard{Epoch: epoch} }
+		plain, authorized := Precondition{}, func(epoch uint64) Precondition { return Precondition{Epoch: epoch} }
 		for _, step := range []struct {
-			raise Fence
-			fence Fence
-			pass  []Guard
-			turn  []Guard
+			raise       AuthBarrier
+			authBarrier AuthBarrier
+			pass        []Precondition
+			turn        []Precondition
 		}{
-			{Fence{}, Fence{}, []Guard{plain, guarded(1)}, nil},
-			{Fence{3, true}, Fence{3, true}, []Guard{guarded(3), guarded(4)}, []Guard{plain, guarded(1), guarded(2)}},
-			{Fence{2, false}, Fence{3, true}, []Guard{guarded(3)}, []Guard{plain, guarded(2)}},
-			{Fence{3, false}, Fence{3, true}, []Guard{guarded(3)}, []Guard{plain, guarded(2)}},
-			{Fence{4, false}, Fence{4, false}, []Guard{plain, guarded(2), guarded(9)}, nil},
-			{Fence{5, true}, Fence{5, true}, []Guard{guarded(5)}, []Guard{plain, guarded(4)}},
+			{AuthBarrier{}, AuthBarrier{}, []Precondition{plain, authorized(1)}, nil},
+			{AuthBarrier{3, true}, AuthBarrier{3, true}, []Precondition{authorized(3), authorized(4)}, []Precondition{plain, authorized(1), authorized(2)}},
+			{AuthBarrier{2, false}, AuthBarrier{3, true}, []Precondition{authorized(3)}, []Precondition{plain, authorized(2)}},
+			{AuthBarrier{3, false}, AuthBarrier{3, true}, []Precondition{authorized(3)}, []Precondition{plain, authorized(2)}},
+			{AuthBarrier{4, false}, AuthBarrier{4, false}, []Precondition{plain, authorized(2), authorized(9)}, nil},
+			{AuthBarrier{5, true}, AuthBarrier{5, true}, []Precondition{authorized(5)}, []Precondition{plain, authorized(4)}},
 		} {
 			if _, err := nd.data.Raise(t.Context(), step.raise); err != nil {
 				t.Fatal(err)
 			}
-			if got := nd.data.Fence(); got != step.fence {
-				t.Errorf("fence %+v after %+v, want %+v", got, step.raise, step.fence)
+			if got := nd.data.AuthBarrier(); got != step.authBarrier {
+				t.Errorf("fence %+v after %+v, want %+v", got, step.raise, step.authBarrier)
 			}
 			for _, r := range requests {
 				for _, g := range step.pass {
 					if err := nd.sendAs(t, g, r.kind, r.request); err != nil {
-						t.Errorf("%+v: kind %d of guard %+v: %v", step.fence, r.kind, g, err)
+						t.Errorf("%+v: kind %d of guard %+v: %v", step.authBarrier, r.kind, g, err)
 					}
 				}
 				for _, g := range step.turn {
 					if err := nd.sendAs(t, g, r.kind, r.request); !errors.Is(err, ErrOutdated) {
-						t.Errorf("%+v: kind %d of guard %+v: %v", step.fence, r.kind, g, err)
+						t.Errorf("%+v: kind %d of guard %+v: %v", step.authBarrier, r.kind, g, err)
 					}
 				}
 			}
@@ -73,8 +73,8 @@ func TestFence(t *testing.T) {
 	})
 }
 
-// sendAs sends a request with a Guard, or without one if the Guard is zero.
-func (nd *testNode) sendAs(tb testing.TB, g Guard, kind Kind, request proto.Message) error {
+// sendAs sends a request with a Precondition, or without one if the Precondition is zero.
+func (nd *testNode) sendAs(tb testing.TB, g Precondition, kind Kind, request proto.Message) error {
 	tb.Helper()
 	var err error
 	if g.Epoch == 0 {
@@ -86,7 +86,7 @@ func (nd *testNode) sendAs(tb testing.TB, g Guard, kind Kind, request proto.Mess
 }
 
 // Permissions for a lease's keys are checked at apply.
-func TestGuardOfLeases(t *testing.T) {
+func TestPreconditionOfLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
@@ -95,7 +95,7 @@ func TestGuardOfLeases(t *testing.T) {
 		mine := keys.NewSet(keys.Span{Start: []byte("mine/"), End: []byte("mine0")})
 		put := &pb.PutRequest{Key: []byte("mine/a"), Lease: 1}
 		send := func(kind Kind, request proto.Message, leases ...int64) error {
-			return nd.sendAs(t, Guard{Epoch: 1, Leases: leases, Writable: mine}, kind, request)
+			return nd.sendAs(t, Precondition{Epoch: 1, Leases: leases, Writable: mine}, kind, request)
 		}
 		if err := send(KindPut, put, 1, 2); err != nil {
 			t.Errorf("put with a lease without keys: %v", err)
@@ -178,36 +178,36 @@ func TestKeysOfALeaseWaitOnlyForReload(t *testing.T) {
 }
 
 // A snapshot includes the auth epoch barrier.
-func TestFenceSurvivesReload(t *testing.T) {
+func TestAuthBarrierSurvivesReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDataCluster(t, 1)
 		defer c.close()
 		nd, _ := c.leader(0)
-		want := Fence{Epoch: 300, Closed: true}
+		want := AuthBarrier{Epoch: 300, Closed: true}
 		if _, err := nd.data.Raise(t.Context(), want); err != nil {
 			t.Fatal(err)
 		}
-		nd.data.fence.Store(&Fence{})
+		nd.data.authBarrier.Store(&AuthBarrier{})
 		nd.data.BeginReload()
 		if err := nd.data.Reload(); err != nil {
 			t.Fatal(err)
 		}
-		if got := nd.data.Fence(); got != want {
+		if got := nd.data.AuthBarrier(); got != want {
 			t.Errorf("fence %+v, want %+v", got, want)
 		}
 	})
 }
 
-func TestGuardEncoding(t *testing.T) {
+func TestPreconditionEncoding(t *testing.T) {
 	testenv.Check(t, func(t *rapid.T) {
-		g := Guard{Epoch: rapid.Uint64().Draw(t, "epoch"), Leases: rapid.SliceOf(rapid.Int64()).Draw(t, "leases")}
+		g := Precondition{Epoch: rapid.Uint64().Draw(t, "epoch"), Leases: rapid.SliceOf(rapid.Int64()).Draw(t, "leases")}
 		if len(g.Leases) == 0 {
 			g.Leases = nil
 		} else if rapid.Bool().Draw(t, "some") {
 			g.Writable = keys.NewSet(keys.Point([]byte("\x00\x01")), keys.Span{Start: []byte("b"), End: []byte("c")})
 		}
-		whole := appendGuard(nil, &g)
-		got, rest, err := cutGuard(append(whole, 1, 2))
+		whole := appendPrecondition(nil, &g)
+		got, rest, err := cutPrecondition(append(whole, 1, 2))
 		if err != nil || len(rest) != 2 {
 			t.Fatalf("%d bytes left: %v", len(rest), err)
 		}
@@ -215,32 +215,32 @@ func TestGuardEncoding(t *testing.T) {
 			t.Fatalf("(-want +got):\n%s", d)
 		}
 		for n := range whole {
-			if _, rest, err := cutGuard(whole[:n]); err == nil && len(rest) > 0 {
+			if _, rest, err := cutPrecondition(whole[:n]); err == nil && len(rest) > 0 {
 				t.Fatalf("%d of %d bytes left a command", n, len(whole))
 			}
 		}
 	})
 }
 
-func TestFenceEncoding(t *testing.T) {
-	for _, f := range []Fence{{}, {1, true}, {1 << 40, false}} {
-		whole := encodeFence(f)
-		if got, err := decodeFence(whole); err != nil || got != f {
+func TestAuthBarrierEncoding(t *testing.T) {
+	for _, f := range []AuthBarrier{{}, {1, true}, {1 << 40, false}} {
+		whole := encodeAuthBarrier(f)
+		if got, err := decodeAuthBarrier(whole); err != nil || got != f {
 			t.Errorf("%+v is read as %+v: %v", f, got, err)
 		}
 		for _, bad := range [][]byte{whole[:len(whole)-1], append(whole[:len(whole):len(whole)], 0), append(whole[:len(whole)-1:len(whole)-1], 2)} {
-			if got, err := decodeFence(bad); err == nil && len(bad) != 2 { // two bytes are a whole fence of format 1
+			if got, err := decodeAuthBarrier(bad); err == nil && len(bad) != 2 { // two bytes are a whole fence of format 1
 				t.Errorf("%x is read as %+v", bad, got)
 			}
 		}
 	}
 }
 
-func TestFenceOfFormat1(t *testing.T) {
-	for _, want := range []Fence{{}, {Epoch: 1, Closed: true}, {Epoch: 2}, {Epoch: 300, Closed: true}} {
-		current := encodeFence(want)
+func TestAuthBarrierOfFormat1(t *testing.T) {
+	for _, want := range []AuthBarrier{{}, {Epoch: 1, Closed: true}, {Epoch: 2}, {Epoch: 300, Closed: true}} {
+		current := encodeAuthBarrier(want)
 		for _, v := range [][]byte{current, current[1:]} {
-			if got, err := decodeFence(v); err != nil || got != want {
+			if got, err := decodeAuthBarrier(v); err != nil || got != want {
 				t.Errorf("%x: got %v, %v; want %v", v, got, err, want)
 			}
 		}

@@ -12,18 +12,18 @@ import (
 const (
 	// passSteps limits the history-reading steps of one pass. Longer passes seek each key less often, but free space later.
 	passSteps = 32
-	// maxSweepBytes bounds the Pebble batch of one pass. Each deletion contains a key, so long keys make the batch large.
-	maxSweepBytes = 4 << 20
-	// maxStepBytes bounds the bytes that one sweep step reads. It applies separately to history entries and to versions.
+	// maxCompactionBytes bounds the Pebble batch of one pass. Each deletion contains a key, so long keys make the batch large.
+	maxCompactionBytes = 4 << 20
+	// maxStepBytes bounds the bytes that one physical compaction step reads. It applies separately to history entries and to versions.
 	maxStepBytes = 16 << 20
 )
 
-// sweepPass sweeps the oldest part of the history. It first collects the keys that changed there, and then visits
-// their versions in key order. It holds no iterator between steps; only Sweep changes the records up to its bound.
+// compactionPass physically compacts the oldest part of the history. It first collects the keys that changed there, and then visits
+// their versions in key order. It holds no iterator between steps; only CompactPhysically changes the records up to its bound.
 //
 // Invariant: a history entry is deleted in the same batch as the versions that its changes make superfluous. A
-// version that outlived the entry would never be found again, and would revive its key once a later tombstone is swept.
-type sweepPass struct {
+// version that outlived the entry would never be found again, and would revive its key once a later tombstone is physically compacted.
+type compactionPass struct {
 	s     *Store
 	bound int64
 	batch *pebble.Batch
@@ -60,13 +60,13 @@ type stepBudget struct{ count, bytes int }
 
 func (b *stepBudget) spent() bool { return b.count <= 0 || b.bytes <= 0 }
 
-func newSweepPass(s *Store, from stamp, bound int64) *sweepPass {
+func newCompactionPass(s *Store, from stamp, bound int64) *compactionPass {
 	batch := s.db.NewBatch()
-	return &sweepPass{s: s, bound: bound, batch: batch, erase: eraser{batch: batch}, next: from, index: make(map[string]int)}
+	return &compactionPass{s: s, bound: bound, batch: batch, erase: eraser{batch: batch}, next: from, index: make(map[string]int)}
 }
 
 // step continues the pass and reports whether its batch is complete.
-func (p *sweepPass) step(limit int) (complete bool, err error) {
+func (p *compactionPass) step(limit int) (complete bool, err error) {
 	if p.index != nil {
 		if err := p.collect(limit); err != nil || !p.last && !p.full(limit) {
 			return false, err
@@ -86,12 +86,12 @@ func (p *sweepPass) step(limit int) (complete bool, err error) {
 }
 
 // full reports whether the pass must not take another history entry.
-func (p *sweepPass) full(limit int) bool {
-	return p.steps >= passSteps || len(p.keys) >= limit || p.size >= maxSweepBytes
+func (p *compactionPass) full(limit int) bool {
+	return p.steps >= passSteps || len(p.keys) >= limit || p.size >= maxCompactionBytes
 }
 
 // collect reads one step's worth of whole history entries, and deletes those below the bound.
-func (p *sweepPass) collect(limit int) (err error) {
+func (p *compactionPass) collect(limit int) (err error) {
 	h, err := openHistory(p.s.db, p.s.layout, p.next, p.bound)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (p *sweepPass) collect(limit int) (err error) {
 }
 
 // visit reads one step's worth of versions.
-func (p *sweepPass) visit(iter *pebble.Iterator, limit int) error {
+func (p *compactionPass) visit(iter *pebble.Iterator, limit int) error {
 	versions, budget := newForward(iter), stepBudget{limit, maxStepBytes}
 	for len(p.keys) > 0 && !budget.spent() {
 		if err := p.visitKey(&versions, &p.keys[0], &budget); err != nil {
@@ -142,7 +142,7 @@ func (p *sweepPass) visit(iter *pebble.Iterator, limit int) error {
 
 // visitKey deletes a key's superfluous versions. It visits the versions written by the pass's changes, newest first, and then
 // their predecessor; earlier passes have removed anything older. If the budget runs out, it saves its position in p.resume.
-func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudget) error {
+func (p *compactionPass) visitKey(versions *forward, c *changedKey, budget *stepBudget) error {
 	p.key = append(p.key[:0], c.key...)
 	p.newest = p.s.layout.appendVersion(p.newest[:0], p.key, c.newest.rev, c.newest.sub)
 	p.oldest = p.s.layout.appendVersion(p.oldest[:0], p.key, c.oldest.rev, c.oldest.sub)
@@ -176,7 +176,7 @@ func (p *sweepPass) visitKey(versions *forward, c *changedKey, budget *stepBudge
 }
 
 // visitVersion returns the iterator's current version, and deletes it if it is superfluous.
-func (p *sweepPass) visitVersion(versions *forward, c *changedKey, budget *stepBudget) (record, error) {
+func (p *compactionPass) visitVersion(versions *forward, c *changedKey, budget *stepBudget) (record, error) {
 	k := versions.Key()
 	if len(k) != len(p.newest) {
 		return record{}, fmt.Errorf("split version key %x: %w", k, ErrCorrupt)
@@ -201,7 +201,7 @@ func (p *sweepPass) visitVersion(versions *forward, c *changedKey, budget *stepB
 }
 
 // moveTo advances the iterator to a version of another key. It seeks instead of calling Next if the iterator has been
-// skipping many deleted records. Next skips a key's already swept versions one by one, so sweeping a busy lock's history
+// skipping many deleted records. Next skips a key's already physically compacted versions one by one, so physically compacting a busy lock's history
 // would otherwise take quadratic time.
 func moveTo(versions *forward, version []byte) bool {
 	stats := versions.Stats()

@@ -34,7 +34,7 @@ func (e *env) churn(keys, changesPerKey int, locks bool) {
 	e.compact(half)
 }
 
-func TestSweepSkipsDeletedVersionsCheaply(t *testing.T) {
+func TestPhysicalCompactionSkipsDeletedVersionsCheaply(t *testing.T) {
 	const keys, changesPerKey = 64, 2000
 	for _, name := range []string{"updates", "locks"} {
 		t.Run(name, func(t *testing.T) {
@@ -42,12 +42,12 @@ func TestSweepSkipsDeletedVersionsCheaply(t *testing.T) {
 			e.open()
 			defer e.close()
 			e.churn(keys, changesPerKey, name == "locks")
-			for e.s.Stats().Swept < keys*(changesPerKey/2-20) {
-				if _, err := e.s.Sweep(keys); err != nil {
+			for e.s.Stats().PhysicallyCompacted < keys*(changesPerKey/2-20) {
+				if _, err := e.s.CompactPhysically(keys); err != nil {
 					t.Fatal(err)
 				}
 			}
-			r := newSweepPass(e.s, e.s.sweep.next, e.s.sweep.bound)
+			r := newCompactionPass(e.s, e.s.compactor.next, e.s.compactor.bound)
 			defer r.batch.Close()
 			if err := r.collect(4 * keys); err != nil {
 				t.Fatal(err)
@@ -66,8 +66,8 @@ func TestSweepSkipsDeletedVersionsCheaply(t *testing.T) {
 	}
 }
 
-// BenchmarkSweep sweeps half a million changes.
-func BenchmarkSweep(b *testing.B) {
+// BenchmarkPhysicalCompaction sweeps half a million changes.
+func BenchmarkPhysicalCompaction(b *testing.B) {
 	for name, keys := range map[string]int{"locks": 2048, "updates": 1 << 17} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -78,7 +78,7 @@ func BenchmarkSweep(b *testing.B) {
 				b.StartTimer()
 				for done := false; !done; {
 					var err error
-					if done, err = e.s.Sweep(32768); err != nil {
+					if done, err = e.s.CompactPhysically(32768); err != nil {
 						b.Fatal(err)
 					}
 				}

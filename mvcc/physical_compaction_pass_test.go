@@ -36,10 +36,10 @@ func (e *env) dump() map[string]string {
 	return all
 }
 
-// sweepByChange sweeps as earlier releases do, one change at a time. It stops after the given number of history entries.
-func (e *env) sweepByChange(entries int) {
+// compactByChange sweeps as earlier releases do, one change at a time. It stops after the given number of history entries.
+func (e *env) compactByChange(entries int) {
 	l, bound := e.s.layout, e.s.Compacted()
-	out := swept{rev: e.s.sweep.done.Load(), removed: e.s.sweep.removed.Load()}
+	out := physicallyCompacted{rev: e.s.compactor.done.Load(), removed: e.s.compactor.removed.Load()}
 	if out.rev == bound {
 		return
 	}
@@ -72,7 +72,7 @@ func (e *env) sweepByChange(entries int) {
 	if entries != 0 {
 		out.rev = bound
 	}
-	e.must(errors.Join(h.err, h.Close(), iter.Close(), e.db.Set(l.meta(metaSwept), out.encode(), pebble.NoSync), e.s.Reload()))
+	e.must(errors.Join(h.err, h.Close(), iter.Close(), e.db.Set(l.meta(metaPhysicallyCompacted), out.encode(), pebble.NoSync), e.s.Reload()))
 }
 
 // changeRandomly changes a few keys, some of which are prefixes of others, and some more than once in a revision.
@@ -105,7 +105,7 @@ func (e *env) wholeHash() uint32 {
 }
 
 // An earlier release may take over after any step, from the directory or a snapshot, and hand back at any point.
-func TestSweepAgreesWithEarlierReleases(t *testing.T) {
+func TestPhysicalCompactionAgreesWithEarlierReleases(t *testing.T) {
 	testenv.Check(t, func(t *rapid.T) {
 		got, want := newEnv(t, vfs.NewMem()), newEnv(t, vfs.NewMem())
 		defer got.close()
@@ -120,28 +120,28 @@ func TestSweepAgreesWithEarlierReleases(t *testing.T) {
 			case n < 6:
 				if rev := got.s.Rev() - r.Int64N(10); rev > max(got.s.Compacted(), 0) {
 					got.must(errors.Join(got.compact(rev), want.compact(rev)))
-					want.sweepByChange(-1)
+					want.compactByChange(-1)
 				}
 			case n == 6:
-				got.sweepByChange(r.IntN(10) - 1)
+				got.compactByChange(r.IntN(10) - 1)
 			case n == 7:
 				got.must(errors.Join(got.db.Flush(), got.s.Reload()))
 			default:
-				_, err := got.s.Sweep(1 << r.IntN(7))
+				_, err := got.s.CompactPhysically(1 << r.IntN(7))
 				got.must(err)
 			}
 			if got.wholeHash() != want.wholeHash() {
 				t.Fatalf("the retained versions differ")
 			}
 		}
-		got.sweepAll()
+		got.compactAllPhysically()
 		if diff := cmp.Diff(got.dump(), want.dump()); diff != "" {
 			t.Fatalf("records (-got +want):\n%s", diff)
 		}
 	})
 }
 
-func TestSweepStepsAreBoundedWithinAKey(t *testing.T) {
+func TestPhysicalCompactionStepsAreBoundedWithinAKey(t *testing.T) {
 	const limit = 100
 	for _, c := range []struct{ versions, size, perStep int }{{10_000, 1, limit + 1}, {40, 1 << 20, maxStepBytes >> 20}} {
 		e := memEnv(t)
@@ -151,10 +151,10 @@ func TestSweepStepsAreBoundedWithinAKey(t *testing.T) {
 		e.must(e.compact(e.s.Rev()))
 		for done, before := false, int64(0); !done; {
 			var err error
-			done, err = e.s.Sweep(limit)
+			done, err = e.s.CompactPhysically(limit)
 			e.must(err)
-			visited := e.s.Stats().Swept
-			if p := e.s.sweep.pass; p != nil {
+			visited := e.s.Stats().PhysicallyCompacted
+			if p := e.s.compactor.pass; p != nil {
 				if visited += p.versions; p.batch.Count() > 2 {
 					t.Fatalf("a pass over one key has %d deletions", p.batch.Count())
 				}
@@ -164,26 +164,26 @@ func TestSweepStepsAreBoundedWithinAKey(t *testing.T) {
 			}
 			before = visited
 		}
-		if swept := e.s.Stats().Swept; swept != int64(c.versions-1) || e.s.Size() != int64(1+c.size+versionOverhead) {
-			t.Errorf("removed %d of %d versions; %d bytes are left", swept, c.versions, e.s.Size())
+		if physicallyCompacted := e.s.Stats().PhysicallyCompacted; physicallyCompacted != int64(c.versions-1) || e.s.Size() != int64(1+c.size+versionOverhead) {
+			t.Errorf("removed %d of %d versions; %d bytes are left", physicallyCompacted, c.versions, e.s.Size())
 		}
 	}
 }
 
-func TestSweepIgnoresUnchangedKeys(t *testing.T) {
+func TestPhysicalCompactionIgnoresUnchangedKeys(t *testing.T) {
 	e := memEnv(t)
 	for i := range 1000 {
 		e.put(fmt.Sprint(i), "v")
 	}
 	e.must(e.compact(e.s.Rev()))
-	e.sweepAll()
+	e.compactAllPhysically()
 	e.must(e.compact(e.put("500", "w")))
-	if done, err := e.s.Sweep(3); !done || err != nil || e.s.Stats().Swept != 1 {
-		t.Errorf("one step removed %d versions: %v, %v", e.s.Stats().Swept, done, err)
+	if done, err := e.s.CompactPhysically(3); !done || err != nil || e.s.Stats().PhysicallyCompacted != 1 {
+		t.Errorf("one step removed %d versions: %v, %v", e.s.Stats().PhysicallyCompacted, done, err)
 	}
 }
 
-func TestSweepDetectsAnyMissingVersion(t *testing.T) {
+func TestPhysicalCompactionDetectsAnyMissingVersion(t *testing.T) {
 	for missing := int64(2); missing <= 4; missing++ {
 		e := memEnv(t)
 		for range 3 {
@@ -192,7 +192,7 @@ func TestSweepDetectsAnyMissingVersion(t *testing.T) {
 		e.must(errors.Join(e.compact(4), e.db.Delete(e.s.layout.appendVersion(nil, []byte("k"), missing, 0), pebble.NoSync)))
 		before := e.dump()
 		for range 2 {
-			if _, err := e.s.Sweep(100); !errors.Is(err, ErrCorrupt) || !cmp.Equal(e.dump(), before) {
+			if _, err := e.s.CompactPhysically(100); !errors.Is(err, ErrCorrupt) || !cmp.Equal(e.dump(), before) {
 				t.Errorf("without version %d: %v\n%s", missing, err, cmp.Diff(e.dump(), before))
 			}
 		}
@@ -210,7 +210,7 @@ func TestEraserBoundsItsBatch(t *testing.T) {
 		}
 		e.must(erase.flush())
 	}
-	if size := erase.batch.Len(); size > maxSweepBytes+2*sequences*keyLen {
+	if size := erase.batch.Len(); size > maxCompactionBytes+2*sequences*keyLen {
 		t.Errorf("the batch has %d bytes", size)
 	}
 }

@@ -13,24 +13,24 @@ import (
 )
 
 const (
-	// sweepStep bounds the changes that one step of physical compaction examines, and the keys that it keeps in memory, at
+	// compactionStep bounds the changes that one step of physical compaction examines, and the keys that it keeps in memory, at
 	// about 300 bytes each. A saturated node may take tens of milliseconds to resume after a pause, so small steps would
 	// fall behind the writers.
-	sweepStep = 32768
-	// Concurrent sweeps divide sharedSweepStep among their steps to bound memory, but each gets at least minSweepStep.
-	sharedSweepStep = 4 * sweepStep
-	minSweepStep    = sweepStep / 8
-	// sweepPause is the delay between steps, which leaves time for requests. It is also the polling interval while readers
+	compactionStep = 32768
+	// Concurrent physical compactions divide sharedCompactionStep among their steps to bound memory, but each gets at least minCompactionStep.
+	sharedCompactionStep = 4 * compactionStep
+	minCompactionStep    = compactionStep / 8
+	// compactionPause is the delay between steps, which leaves time for requests. It is also the polling interval while readers
 	// pin compacted versions.
-	sweepPause = 5 * time.Millisecond
+	compactionPause = 5 * time.Millisecond
 )
 
-// runningSweeps counts the sweeps of this process.
-var runningSweeps atomic.Int32
+// runningCompactions counts the physical compactions of this process.
+var runningCompactions atomic.Int32
 
-// sweeper runs physical compaction: a sweep deletes compacted versions from disk in steps. Its goroutine runs only
+// physicalCompactor runs physical compaction, which deletes compacted versions from disk in steps. Its goroutine runs only
 // while there is work.
-type sweeper struct {
+type physicalCompactor struct {
 	store    *mvcc.Store
 	observer Observer
 	log      *slog.Logger
@@ -44,21 +44,21 @@ type sweeper struct {
 	// The fields below are protected by mu.
 
 	running, closed bool
-	// again is set if a compaction was applied since the last sweep began.
+	// again is set if a compaction was applied since the last physical compaction began.
 	again bool
-	// failure is the last sweep's error. It is nil while a sweep runs.
+	// failure is the last physical compaction's error. It is nil while a physical compaction runs.
 	failure error
-	// done is closed, and replaced, when a sweep has ended.
+	// done is closed, and replaced, when a physical compaction has ended.
 	done chan struct{}
 	stop chan struct{}
 }
 
-func newSweeper(store *mvcc.Store, h *raft.Host, o Observer, log *slog.Logger) *sweeper {
-	return &sweeper{store: store, observer: o, log: log, host: h, done: make(chan struct{}), stop: make(chan struct{})}
+func newPhysicalCompactor(store *mvcc.Store, h *raft.Host, o Observer, log *slog.Logger) *physicalCompactor {
+	return &physicalCompactor{store: store, observer: o, log: log, host: h, done: make(chan struct{}), stop: make(chan struct{})}
 }
 
 // start begins physical compaction in the background, up to the newest compaction revision.
-func (s *sweeper) start() {
+func (s *physicalCompactor) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.again = true
@@ -70,7 +70,7 @@ func (s *sweeper) start() {
 	go s.run()
 }
 
-func (s *sweeper) run() {
+func (s *physicalCompactor) run() {
 	defer s.wg.Done()
 	for {
 		s.mu.Lock()
@@ -81,7 +81,7 @@ func (s *sweeper) run() {
 		}
 		s.again, s.failure = false, nil
 		s.mu.Unlock()
-		err := s.sweep()
+		err := s.compactPhysically()
 		s.mu.Lock()
 		s.failure = err
 		close(s.done)
@@ -90,11 +90,11 @@ func (s *sweeper) run() {
 	}
 }
 
-// sweep takes steps until nothing is left, the sweeper is closed or the disk fails.
-func (s *sweeper) sweep() error {
+// compactPhysically takes steps until nothing is left, the compactor is closed or the disk fails.
+func (s *physicalCompactor) compactPhysically() error {
 	defer s.host.EndOnPanic("remove compacted versions")
-	runningSweeps.Add(1)
-	defer runningSweeps.Add(-1)
+	runningCompactions.Add(1)
+	defer runningCompactions.Add(-1)
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	began, longest := time.Now(), time.Duration(0)
@@ -106,7 +106,7 @@ func (s *sweeper) sweep() error {
 		}
 		s.busy.Lock()
 		step := time.Now()
-		done, err := s.store.Sweep(min(max(sharedSweepStep/int(runningSweeps.Load()), minSweepStep), sweepStep))
+		done, err := s.store.CompactPhysically(min(max(sharedCompactionStep/int(runningCompactions.Load()), minCompactionStep), compactionStep))
 		longest = max(longest, time.Since(step))
 		s.busy.Unlock()
 		if err != nil {
@@ -115,25 +115,25 @@ func (s *sweeper) sweep() error {
 			return fmt.Errorf("remove compacted versions: %w", err)
 		}
 		if done {
-			s.observer.Swept(time.Since(began), longest)
+			s.observer.PhysicallyCompacted(time.Since(began), longest)
 			return nil
 		}
-		pause.Reset(sweepPause)
+		pause.Reset(compactionPause)
 	}
 }
 
 // pause waits for the current step, and blocks further steps until resume.
-func (s *sweeper) pause()  { s.busy.Lock() }
-func (s *sweeper) resume() { s.busy.Unlock() }
+func (s *physicalCompactor) pause()  { s.busy.Lock() }
+func (s *physicalCompactor) resume() { s.busy.Unlock() }
 
 // await waits until physical compaction has reached rev, or has failed.
-func (s *sweeper) await(ctx context.Context, rev int64) error {
+func (s *physicalCompactor) await(ctx context.Context, rev int64) error {
 	for {
 		s.mu.Lock()
 		done, failure := s.done, s.failure
 		s.mu.Unlock()
 		switch {
-		case s.store.SweepDone(rev):
+		case s.store.PhysicalCompactionDone(rev):
 			return nil
 		case failure != nil:
 			return failure
@@ -148,8 +148,8 @@ func (s *sweeper) await(ctx context.Context, rev int64) error {
 	}
 }
 
-// close stops the sweep.
-func (s *sweeper) close() {
+// close stops the physical compaction.
+func (s *physicalCompactor) close() {
 	s.mu.Lock()
 	s.closed = true
 	close(s.stop)

@@ -8,18 +8,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// sweepJournalLocked takes one step in sweeping the journal up to the sweep's bound, and reports whether it got there.
-// s.sweep.mu must be held.
-func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
-	w, j := &s.sweep, s.state.Load().journal
+// compactJournalLocked takes one step in physically compacting the journal up to the physical compaction's bound, and reports whether it got there.
+// s.compactor.mu must be held.
+func (s *Store) compactJournalLocked(limit int) (done bool, err error) {
+	w, j := &s.compactor, s.state.Load().journal
 	from := w.journalDone
 	if from >= w.bound || j.last == 0 || j.last < from {
 		return true, nil
 	}
 	// Add up the size of the removed versions. Count only keys whose deletion is journaled: the others were promoted, and
-	// are counted when their records are swept. A key's live version is removed once the sweep reaches the deletion's
-	// revision, and its tombstone once the sweep is past that revision.
-	out, versions, to := swept{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
+	// are counted when their records are physically compacted. A key's live version is removed once the physical compaction reaches the deletion's
+	// revision, and its tombstone once the physical compaction is past that revision.
+	out, versions, to := physicallyCompacted{rev: w.done.Load(), removed: w.removed.Load()}, int64(0), w.bound
 	budget := stepBudget{limit, maxStepBytes}
 	_, err = j.scanBlocks(&journalScan{from: from}, to, func(c *journalChange) bool {
 		budget.count, budget.bytes = budget.count-1, budget.bytes-len(c.key)-len(c.value)
@@ -47,8 +47,8 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	err = errors.Join(
 		batch.DeleteRange(l.journalKey(journalBlocks, from), l.journalKey(journalBlocks, to), nil),
 		batch.DeleteRange(l.journalKey(journalIndex, from), l.journalKey(journalIndex, to), nil),
-		batch.Set(l.meta(metaJournalSwept), keys.AppendInt64(nil, to), nil),
-		batch.Set(l.meta(metaSwept), out.encode(), nil),
+		batch.Set(l.meta(metaJournalCompacted), keys.AppendInt64(nil, to), nil),
+		batch.Set(l.meta(metaPhysicallyCompacted), out.encode(), nil),
 	)
 	if err == nil {
 		err = batch.Commit(pebble.NoSync)
@@ -56,7 +56,7 @@ func (s *Store) sweepJournalLocked(limit int) (done bool, err error) {
 	if err = closeAfter(batch, err); err != nil {
 		return false, err
 	}
-	s.counters.swept.Add(versions)
+	s.counters.physicallyCompacted.Add(versions)
 	w.load(out)
 	w.journalDone = to
 	return to == w.bound, nil

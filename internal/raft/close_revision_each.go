@@ -30,8 +30,8 @@ func CloseRevisionOnEach(ctx context.Context, rev int64, replicas []*Replica, an
 	}
 	var begun []*claimed
 	for _, r := range replicas {
-		index, inFlight, promised := r.resolving.find(rev)
-		if promised {
+		index, inFlight, closed := r.resolving.find(rev)
+		if closed {
 			answer(r, index, nil)
 			continue
 		}
@@ -51,7 +51,7 @@ func CloseRevisionOnEach(ctx context.Context, rev int64, replicas []*Replica, an
 	case <-ctx.Done():
 	}
 	for _, c := range begun {
-		if index, _, promised := c.r.resolving.find(rev); promised {
+		if index, _, closed := c.r.resolving.find(rev); closed {
 			answer(c.r, index, nil)
 			continue
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/node/metrics"
 )
 
-// newChecker returns the guard against a second cluster. mesh is the configuration of the node's mesh.
+// newChecker returns the checker that prevents a second cluster. mesh is the configuration of the node's mesh.
 func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
 	c, id := s.c.Flags, s.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
@@ -38,15 +38,15 @@ func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
 		return m.Name == c.Name || slices.ContainsFunc(s.member.Roster.First(), same)
 	})
-	guard := bootstrap.Config{
+	check := bootstrap.Config{
 		Dir: s.dir, Mesh: mesh, JoinSecrets: secrets, Initial: s.member.Roster.First(), Others: others,
 		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore,
 	}
 	if c.Backup.To != nil {
-		guard.Backups = s.findBackups
+		check.Backups = s.findBackups
 	}
 	WarnOfEmptyCluster(c, s.c.Log)
-	return bootstrap.New(guard)
+	return bootstrap.New(check)
 }
 
 // WarnOfEmptyCluster logs a warning if the node has --allow-empty-cluster.

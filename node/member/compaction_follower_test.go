@@ -9,20 +9,20 @@ import (
 	"testing/synctest"
 )
 
-func TestSweepOfADeadShardDelaysNoLaterCompaction(t *testing.T) {
+func TestPhysicalCompactionOfADeadShardDelaysNoLaterCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		var swept []int64
+		var physicallyCompacted []int64
 		rev, changed := int64(0), make(chan struct{})
-		s := &sweeping{
+		s := &compactionFollower{
 			compacted: func() (int64, <-chan struct{}) {
 				mu.Lock()
 				defer mu.Unlock()
 				return rev, changed
 			},
-			sweep: func(ctx context.Context, rev int64) error {
+			adopt: func(ctx context.Context, rev int64) error {
 				mu.Lock()
-				swept = append(swept, rev)
+				physicallyCompacted = append(physicallyCompacted, rev)
 				mu.Unlock()
 				<-ctx.Done()
 				return ctx.Err()
@@ -37,8 +37,8 @@ func TestSweepOfADeadShardDelaysNoLaterCompaction(t *testing.T) {
 			mu.Unlock()
 			synctest.Wait()
 		}
-		if want := []int64{5, 9}; !slices.Equal(swept, want) {
-			t.Errorf("swept to %v, want %v", swept, want)
+		if want := []int64{5, 9}; !slices.Equal(physicallyCompacted, want) {
+			t.Errorf("swept to %v, want %v", physicallyCompacted, want)
 		}
 	})
 }

@@ -78,7 +78,7 @@ type Checker struct {
 	evidence    evidence
 }
 
-// New returns the guard of a node.
+// New returns the checker of a node.
 func New(c Config) *Checker {
 	id, m := c.Dir.Identity(), c.Mesh
 	g := &Checker{
@@ -123,7 +123,7 @@ func (g *Checker) Peers() []datadir.Member { return g.peers }
 // ListenTime returns Config.Listen.
 func (g *Checker) ListenTime() time.Duration { return g.listen }
 
-// Describe adds to a node's handshake the fields that its peers' guards read.
+// Describe adds to a node's handshake the fields that its peers' checkers read.
 func (g *Checker) Describe(m peer.Membership) peer.Membership {
 	veto := g.veto() // first, because the bound is final only when the veto has ended
 	m.Veto = veto[:min(len(veto), maxVeto)]

@@ -46,10 +46,10 @@ func TestLogWithoutDescriptor(t *testing.T) {
 		if _, err := nd.data.Write(ctx, nil, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("put before the first shape: %v", err)
 		}
-		if _, err := nd.data.Write(ctx, &Guard{}, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
+		if _, err := nd.data.Write(ctx, &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("guarded put before the first shape: %v", err)
 		}
-		c.shape(nd)
+		c.descriptor(nd)
 		if rev := nd.put(t, "l", 7); rev != 3 {
 			t.Errorf("put after the first shape at revision %d", rev)
 		}
