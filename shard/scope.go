@@ -2,7 +2,6 @@ package shard
 
 import (
 	"context"
-	"math"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -25,9 +24,6 @@ type Scope struct {
 // AuthEpoch is the epoch of the users and roles against which a request was authorized. It accompanies the requests
 // that a leader serves without a log entry; a write has the epoch in its Precondition.
 type AuthEpoch uint64
-
-// AnyEpoch passes every auth epoch barrier. It stands for a caller of an earlier version, which sends no epoch.
-const AnyEpoch AuthEpoch = math.MaxUint64
 
 // NoLease is the lease ID of a key without a lease. No lease has it.
 const NoLease int64 = 0

@@ -31,12 +31,8 @@ func appendSpans(dst []byte, spans []keys.Span) []byte {
 	return dst
 }
 
-// appendEpoch writes the request's auth epoch, if it has one, as the last field.
 func appendEpoch(dst []byte, epoch shard.AuthEpoch) []byte {
-	if epoch != shard.AnyEpoch {
-		return binary.AppendUvarint(dst, uint64(epoch))
-	}
-	return dst
+	return binary.AppendUvarint(dst, uint64(epoch))
 }
 
 // reader takes a message apart. What follows a malformed part reads as zero, and done
@@ -116,12 +112,7 @@ func (r *reader) spans() []keys.Span {
 }
 
 // epoch reads what appendEpoch wrote.
-func (r *reader) epoch() shard.AuthEpoch {
-	if len(r.rest) == 0 {
-		return shard.AnyEpoch
-	}
-	return shard.AuthEpoch(r.uvarint())
-}
+func (r *reader) epoch() shard.AuthEpoch { return shard.AuthEpoch(r.uvarint()) }
 
 // done reports an error if a part of the message was missing or malformed. What follows the
 // parts that this version knows is of a later one, and is left alone.

@@ -1,17 +1,16 @@
 package remote
 
 import (
-	"bytes"
 	"testing"
-
-	"github.com/latchkey-db/latchkey/shard"
 )
 
-func TestAuthEpochIsAnOptionalLastField(t *testing.T) {
-	for epoch, want := range map[shard.AuthEpoch][]byte{shard.AnyEpoch: nil, 0: {0}, 300: {0xac, 2}} {
-		r := reader{rest: want}
-		if wrote, read := appendEpoch(nil, epoch), r.epoch(); !bytes.Equal(wrote, want) || read != epoch || r.done() != nil {
-			t.Errorf("epoch %d was written as %x and read as %d", epoch, wrote, read)
-		}
+// A request without an epoch must not pass the auth epoch barrier.
+func TestAuthEpochIsRequired(t *testing.T) {
+	r := reader{rest: appendEpoch(nil, 300)}
+	if got := r.epoch(); got != 300 || r.done() != nil {
+		t.Errorf("read epoch %d, want 300", got)
+	}
+	if r.epoch(); r.done() == nil {
+		t.Error("a missing epoch was accepted")
 	}
 }
