@@ -5,15 +5,15 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 // The gateway's side of renewals under load. See docs/design/renewals.md.
 
-// errUnconfirmed is returned if a holder cannot confirm a scoped barrier. The ordinary barrier then decides.
-var errUnconfirmed = errors.New("the holder did not confirm the scoped barrier")
+// errUnconfirmed is returned if a provider cannot confirm a scoped barrier. The ordinary barrier then decides.
+var errUnconfirmed = errors.New("the provider did not confirm the scoped barrier")
 
 // confirmScope passes a read barrier that need only cover the commands in scope. A nil scope covers the whole shard.
 func (r *Router) confirmScope(ctx context.Context, d dataShard, scope *shard.Scope) error {
@@ -43,7 +43,7 @@ func (s *localShard) scopedBarrier(ctx context.Context, scope *shard.Scope) erro
 }
 
 func (s *remoteShard) scopedBarrier(ctx context.Context, scope *shard.Scope) error {
-	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_ScopedBarrier{ScopedBarrier: true}})
+	a, err := s.query(ctx, false, &provider.Query{Scope: encodeScope(scope), Query: &provider.Query_ScopedBarrier{ScopedBarrier: true}})
 	if err == nil && !a.GetConfirmed() {
 		return errUnconfirmed
 	}
@@ -51,9 +51,9 @@ func (s *remoteShard) scopedBarrier(ctx context.Context, scope *shard.Scope) err
 }
 
 // scopedBarrier passes a scoped read barrier for a gateway. If the lease has unapplied registrations, a follower reports
-// the barrier as unconfirmed, because the gateway's next query may go to a holder that does not know them. The leader
+// the barrier as unconfirmed, because the gateway's next query may go to a provider that does not know them. The leader
 // can confirm regardless: a registration that it has not applied cannot have been acknowledged.
-func (h servingReplica) scopedBarrier(ctx context.Context, scope *shard.Scope) (*holder.Answer, error) {
+func (h servingReplica) scopedBarrier(ctx context.Context, scope *shard.Scope) (*provider.Answer, error) {
 	if scope == nil {
 		return nil, errBadQuery
 	}
@@ -61,22 +61,22 @@ func (h servingReplica) scopedBarrier(ctx context.Context, scope *shard.Scope) (
 	if err := h.d.scopedBarrier(ctx, scope); err != nil {
 		return nil, err
 	}
-	return &holder.Answer{Confirmed: term != 0 && h.d.Voted().Term == term || len(h.d.PendingRegistrations(scope.Lease)) == 0}, nil
+	return &provider.Answer{Confirmed: term != 0 && h.d.Voted().Term == term || len(h.d.PendingRegistrations(scope.Lease)) == 0}, nil
 }
 
 // KeepalivePending reports whether this node has read a keepalive for a lease and not yet served it.
 func (r *Router) KeepalivePending(id int64) bool { return r.budgets.Keepalives.Pending(id) }
 
 // encodeScope returns a scope for a query, or nil.
-func encodeScope(s *shard.Scope) *holder.Scope {
+func encodeScope(s *shard.Scope) *provider.Scope {
 	if s == nil {
 		return nil
 	}
-	return &holder.Scope{Lease: s.Lease, Key: s.Key, Restricted: s.Restricted, Writable: keys.AppendSet(nil, s.Writable)}
+	return &provider.Scope{Lease: s.Lease, Key: s.Key, Restricted: s.Restricted, Writable: keys.AppendSet(nil, s.Writable)}
 }
 
 // decodeScope returns a query's scope. Without a valid one, barriers cover the whole shard.
-func decodeScope(s *holder.Scope) *shard.Scope {
+func decodeScope(s *provider.Scope) *shard.Scope {
 	if s == nil {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 // withRemotes adds the shards that other nodes serve to a routing that has only the local ones. It returns the routing
 // for clients, in which the bypassed replicas that are still in the layout are remote too. See docs/design/remote-shards.md.
 func (r *routing) withRemotes(old *routing) *routing {
-	if r.holders == nil {
+	if r.providers == nil {
 		return r
 	}
 	standIns := make(map[uint64]dataShard)
@@ -69,7 +69,7 @@ func (r *routing) seenOf(shardID uint64) *atomic.Int64 {
 func (s *localShard) floor() uint64 { return uint64(s.seen.Load()) }
 
 // awaitFloor keeps reads monotonic after a bypass: it waits until the local replica has applied the highest log index seen on other
-// replicas. Every read without a read barrier calls it, because a holder's response can arrive after the bypass has ended.
+// replicas. Every read without a read barrier calls it, because a provider's response can arrive after the bypass has ended.
 func (s *localShard) awaitFloor(ctx context.Context) error {
 	floor := s.floor()
 	if floor == 0 || s.Applied() >= floor {
@@ -80,7 +80,7 @@ func (s *localShard) awaitFloor(ctx context.Context) error {
 	return s.AwaitApplied(ctx, floor)
 }
 
-// floor returns the log index that a holder must reach before it answers a query.
+// floor returns the log index that a provider must reach before it answers a query.
 func (s *remoteShard) floor() uint64 {
 	if s.bypassed != nil {
 		return max(uint64(s.applied.Load()), s.bypassed.Applied())

@@ -14,7 +14,7 @@ type oneLayout struct{ current *layout.Layout }
 
 func (o *oneLayout) Layout() *layout.Layout { return o.current }
 
-// Whatever the order of the reasons, reads must not go back behind the local replica or behind a holder.
+// Whatever the order of the reasons, reads must not go back behind the local replica or behind a provider.
 func TestBypassKeepsItsFloors(t *testing.T) {
 	const none, slow, behind, full = layout.Reason(0), layout.SlowDisk, layout.Behind, layout.FullDisk
 	synctest.Test(t, func(t *testing.T) {
@@ -22,7 +22,7 @@ func TestBypassKeepsItsFloors(t *testing.T) {
 		defer s.close(t)
 		id, state := two[0].Shard, s.system.State()
 		replicas := &oneLayout{layout.New(state, s.shards)}
-		r := New(Config{System: s.system, Replicas: replicas, PeerHolders: struct{ leader.Holders }{}})
+		r := New(Config{System: s.system, Replicas: replicas, PeerProviders: struct{ leader.Providers }{}})
 		defer r.Close()
 		seen, last := r.routes().replicaOf(id).seen, none
 		for _, reason := range []layout.Reason{slow, none, behind, none, slow, full, behind, slow, behind, full, none} {

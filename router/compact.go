@@ -154,7 +154,7 @@ func (r *Router) compactAll(ctx context.Context, rev int64) (*pb.CompactionRespo
 }
 
 // CompactTo asks the leader of each shard with a local replica to adopt the cluster's compaction revision rev, which
-// starts the physical compaction. For the other shards, their holders do this.
+// starts the physical compaction. For the other shards, their providers do this.
 func (r *Router) CompactTo(ctx context.Context, rev int64) error {
 	return r.reroute(ctx, func(rt *routing) error { return rt.tryCompactTo(ctx, rev) })
 }

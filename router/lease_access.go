@@ -40,7 +40,7 @@ func (r *routing) mayRenew(ctx context.Context, a access, id int64, admit AdmitF
 // leaseErrors checks the keys that were attached to some leases before the call, and returns an error or nil for each lease.
 // The leases share one read barrier per shard: first of their owning shards, and then of their registered shards.
 func (r *routing) leaseErrors(ctx context.Context, c leaseCheck, ids ...int64) []error {
-	errs, owners, holders := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
+	errs, owners, registered := make([]error, len(ids)), make([]dataShard, len(ids)), make([][]dataShard, len(ids))
 	for i, id := range ids {
 		owners[i], errs[i] = r.lease(id)
 		if errs[i] != nil {
@@ -52,12 +52,12 @@ func (r *routing) leaseErrors(ctx context.Context, c leaseCheck, ids ...int64) [
 	for i, id := range ids {
 		errs[i] = *barriers[owners[i]]
 		if errs[i] == nil {
-			holders[i], errs[i] = r.shardsToCheck(ctx, c, owners[i], id)
+			registered[i], errs[i] = r.shardsToCheck(ctx, c, owners[i], id)
 		}
 	}
-	r.confirmEach(ctx, c, slices.Concat(holders...), barriers)
+	r.confirmEach(ctx, c, slices.Concat(registered...), barriers)
 	for i, id := range ids {
-		for _, d := range holders[i] {
+		for _, d := range registered[i] {
 			errs[i] = cmp.Or(errs[i], *barriers[d])
 			if errs[i] == nil {
 				errs[i] = c.everyKey(ctx, d, id, c.users.Write)
@@ -77,13 +77,13 @@ func (r *routing) shardsToCheck(ctx context.Context, c leaseCheck, owner dataSha
 	if err != nil {
 		return nil, err
 	}
-	holders, err := r.leaseShards(owner, owned.registered)
+	registered, err := r.leaseShards(owner, owned.registered)
 	if err != nil {
 		return nil, err
 	}
-	holders = slices.DeleteFunc(holders, func(d dataShard) bool { return c.covers(d, c.users.Write) })
+	registered = slices.DeleteFunc(registered, func(d dataShard) bool { return c.covers(d, c.users.Write) })
 	needed := []uint64{owner.ShardID()}
-	for _, d := range holders {
+	for _, d := range registered {
 		if d != owner {
 			needed = append(needed, d.ShardID())
 		}
@@ -93,7 +93,7 @@ func (r *routing) shardsToCheck(ctx context.Context, c leaseCheck, owner dataSha
 			return nil, err
 		}
 	}
-	return holders, nil
+	return registered, nil
 }
 
 // confirmEach runs concurrent read barriers of the shards that are not in results yet, and adds their results.

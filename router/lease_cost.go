@@ -22,7 +22,7 @@ func chargeAttached(ctx context.Context, d dataShard, id int64) error {
 		return nil
 	}
 	if s := d.remote(); s != nil {
-		_, err := s.AttachedAt(ctx, id, 0) // only a holder knows the list's size, so fetch the list
+		_, err := s.AttachedAt(ctx, id, 0) // only a provider knows the list's size, so fetch the list
 		return err
 	}
 	var size int64

@@ -10,7 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // Revision returns the newest revision that this node knows, which is at least any that it has returned to clients. It
@@ -106,7 +106,7 @@ func (r *Router) LocalSize() (size int64) {
 	return size
 }
 
-// HashKV hashes the keys at rev, or at the newest revision for 0. It reads the local replicas, or a holder's for a
+// HashKV hashes the keys at rev, or at the newest revision for 0. It reads the local replicas, or a provider's for a
 // remote shard. A compaction up to rev does not change the hash.
 func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, error) {
 	return routed(ctx, r, rev, (*routing).tryHashKV)
@@ -114,7 +114,7 @@ func (r *Router) HashKV(ctx context.Context, rev int64) (*pb.HashKVResponse, err
 
 func (r *routing) tryHashKV(ctx context.Context, rev int64) (resp *pb.HashKVResponse, err error) {
 	err = r.hash(ctx, max(rev, 0), func(l *view) error {
-		h, err := l.sum(ctx, &holder.Hash{Revision: rev})
+		h, err := l.sum(ctx, &provider.Hash{Revision: rev})
 		resp = &pb.HashKVResponse{
 			Header: &pb.ResponseHeader{Revision: l.rev}, Hash: h.GetSum(), CompactRevision: h.GetCompactRevision(), HashRevision: h.GetRevision(),
 		}
@@ -138,7 +138,7 @@ func (r *Router) Hash(ctx context.Context) (sum uint32, err error) {
 			}
 		}
 		return rt.hash(ctx, 0, func(l *view) error {
-			h, err := l.sum(ctx, &holder.Hash{Whole: true})
+			h, err := l.sum(ctx, &provider.Hash{Whole: true})
 			sum = h.GetSum()
 			return err
 		})
@@ -163,7 +163,7 @@ func (r *routing) hash(ctx context.Context, rev int64, fn func(*view) error) err
 }
 
 // sum combines the hashes of the shards in key order.
-func (l *view) sum(ctx context.Context, q *holder.Hash) (last *holder.Hashed, err error) {
+func (l *view) sum(ctx context.Context, q *provider.Hash) (last *provider.Hashed, err error) {
 	if v := l.only(); v != nil {
 		return hashOf(ctx, v, q)
 	}
@@ -180,7 +180,7 @@ func (l *view) sum(ctx context.Context, q *holder.Hash) (last *holder.Hashed, er
 			return nil, err
 		}
 	}
-	return &holder.Hashed{Sum: h.Sum32(), CompactRevision: last.GetCompactRevision(), Revision: last.GetRevision()}, nil
+	return &provider.Hashed{Sum: h.Sum32(), CompactRevision: last.GetCompactRevision(), Revision: last.GetRevision()}, nil
 }
 
 // Defragment reclaims the disk space of removed records, without blocking requests.

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -47,9 +47,9 @@ func (r *routing) readRange(ctx context.Context, q readRequest) (*pb.RangeRespon
 func (r *routing) read(ctx context.Context, q readRequest, serializable bool, check func(access) error) (resp response, err error) {
 	spans := q.spans()
 	if s := r.onlyRemote(spans); s != nil {
-		level := holder.Read_FRESHNESS_LINEARIZABLE
+		level := provider.Read_FRESHNESS_LINEARIZABLE
 		if serializable {
-			level = holder.Read_FRESHNESS_SERIALIZABLE
+			level = provider.Read_FRESHNESS_SERIALIZABLE
 		}
 		resp, err = s.readChecked(ctx, q, level, check)
 	} else {

@@ -7,12 +7,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
-	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_AllLeases{AllLeases: true}})
+	a, err := s.query(ctx, false, &provider.Query{Query: &provider.Query_AllLeases{AllLeases: true}})
 	records := make([]lease.Record, len(a.GetLeases()))
 	for i, l := range a.GetLeases() {
 		records[i] = lease.Record{ID: l.GetId(), Incarnation: l.GetIncarnation(), TTL: l.GetTtl(), Ending: l.GetEnding()}
@@ -21,7 +21,7 @@ func (s *remoteShard) allLeases(ctx context.Context) ([]lease.Record, error) {
 }
 
 func (s *remoteShard) ownedLease(ctx context.Context, id int64, scope *shard.Scope) (ownedLease, error) {
-	a, err := s.query(ctx, false, &holder.Query{Scope: encodeScope(scope), Query: &holder.Query_Lease{Lease: id}})
+	a, err := s.query(ctx, false, &provider.Query{Scope: encodeScope(scope), Query: &provider.Query_Lease{Lease: id}})
 	if err != nil || len(a.GetLeases()) == 0 {
 		return ownedLease{}, err
 	}
@@ -30,8 +30,8 @@ func (s *remoteShard) ownedLease(ctx context.Context, id int64, scope *shard.Sco
 }
 
 func (s *remoteShard) everyKey(ctx context.Context, id int64, except keys.Set, check func(key []byte) error) error {
-	q := &holder.LeaseKeys{Lease: id, Except: keys.AppendSet(nil, except)}
-	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_LeaseKeys{LeaseKeys: q}})
+	q := &provider.LeaseKeys{Lease: id, Except: keys.AppendSet(nil, except)}
+	a, err := s.query(ctx, false, &provider.Query{Query: &provider.Query_LeaseKeys{LeaseKeys: q}})
 	for _, key := range a.GetKeys() {
 		if err := check(key); err != nil {
 			return err
@@ -42,34 +42,34 @@ func (s *remoteShard) everyKey(ctx context.Context, id int64, except keys.Set, c
 
 // AttachedAt returns the keys of a lease at a closed revision, or the current ones for 0.
 func (s *remoteShard) AttachedAt(ctx context.Context, id, rev int64) ([][]byte, error) {
-	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_LeaseKeys{LeaseKeys: &holder.LeaseKeys{Lease: id, Revision: rev}}})
+	a, err := s.query(ctx, false, &provider.Query{Query: &provider.Query_LeaseKeys{LeaseKeys: &provider.LeaseKeys{Lease: id, Revision: rev}}})
 	return a.GetKeys(), err
 }
 
 // lease returns a lease's incarnation and registered shards to a gateway. The answer is empty if the lease does not exist.
-func (h servingReplica) lease(ctx context.Context, id int64, scope *shard.Scope) (*holder.Answer, error) {
+func (h servingReplica) lease(ctx context.Context, id int64, scope *shard.Scope) (*provider.Answer, error) {
 	l, err := h.d.ownedLease(ctx, id, scope)
 	if !l.exists {
-		return &holder.Answer{}, err
+		return &provider.Answer{}, err
 	}
-	return &holder.Answer{Leases: []*holder.Lease{{Id: id, Incarnation: l.ref.Incarnation, Registered: l.registered}}}, err
+	return &provider.Answer{Leases: []*provider.Lease{{Id: id, Incarnation: l.ref.Incarnation, Registered: l.registered}}}, err
 }
 
 // allLeases lists the shard's leases for a gateway without a replica.
-func (h servingReplica) allLeases(ctx context.Context) (*holder.Answer, error) {
+func (h servingReplica) allLeases(ctx context.Context) (*provider.Answer, error) {
 	if err := h.d.chargeLeases(ctx); err != nil {
 		return nil, err
 	}
-	a := new(holder.Answer)
+	a := new(provider.Answer)
 	for _, rec := range h.d.Leases() {
-		a.Leases = append(a.Leases, &holder.Lease{Id: rec.ID, Incarnation: rec.Incarnation, Ttl: rec.TTL, Ending: rec.Ending})
+		a.Leases = append(a.Leases, &provider.Lease{Id: rec.ID, Incarnation: rec.Incarnation, Ttl: rec.TTL, Ending: rec.Ending})
 	}
 	return a, nil
 }
 
 // leaseKeys lists a lease's keys for a gateway: those at the query's revision, or the current ones if that is 0.
-func (h servingReplica) leaseKeys(ctx context.Context, q *holder.LeaseKeys) (a *holder.Answer, err error) {
-	a = new(holder.Answer)
+func (h servingReplica) leaseKeys(ctx context.Context, q *provider.LeaseKeys) (a *provider.Answer, err error) {
+	a = new(provider.Answer)
 	if q.GetRevision() == 0 {
 		except, _, _ := keys.CutSet(q.GetExcept()) // the keys to skip, if any
 		var size int64

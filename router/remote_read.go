@@ -11,11 +11,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// A read whose keys all lie on one remote shard goes to a holder as a whole, which passes the read barrier and reads in
+// A read whose keys all lie on one remote shard goes to a provider as a whole, which passes the read barrier and reads in
 // one round trip. The gateway checks the permissions.
 
 // readRequest is either a range request (keys) or a transaction that writes nothing (txn).
@@ -83,8 +83,8 @@ func (r *routing) onlyRemote(spans []keys.Span) *remoteShard {
 	return reads[0].d.remote()
 }
 
-// readChecked sends a read to a holder, and checks the caller's permissions on this node.
-func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.Read_Freshness, check func(access) error) (resp response, err error) {
+// readChecked sends a read to a provider, and checks the caller's permissions on this node.
+func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f provider.Read_Freshness, check func(access) error) (resp response, err error) {
 	err = s.r.readIn(ctx, &view{views: []opened{{d: s}}}, check, func(*view) error {
 		resp, err = s.read(ctx, q, f)
 		return err
@@ -92,8 +92,8 @@ func (s *remoteShard) readChecked(ctx context.Context, q readRequest, f holder.R
 	return resp, err
 }
 
-// read sends a request to a holder and returns its response.
-func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Freshness) (response, error) {
+// read sends a request to a provider and returns its response.
+func (s *remoteShard) read(ctx context.Context, q readRequest, f provider.Read_Freshness) (response, error) {
 	var request proto.Message = q.keys
 	var resp response = new(pb.RangeResponse)
 	if q.txn != nil {
@@ -103,28 +103,28 @@ func (s *remoteShard) read(ctx context.Context, q readRequest, f holder.Read_Fre
 	if err != nil {
 		return nil, err
 	}
-	read := &holder.Read{Freshness: f, ValuePrefix: q.valuePrefix, Request: &holder.Read_RangeRequest{RangeRequest: encoded}}
+	read := &provider.Read{Freshness: f, ValuePrefix: q.valuePrefix, Request: &provider.Read_RangeRequest{RangeRequest: encoded}}
 	switch {
 	case q.txn != nil:
-		read.Request = &holder.Read_TxnRequest{TxnRequest: encoded}
+		read.Request = &provider.Read_TxnRequest{TxnRequest: encoded}
 	case q.queue:
-		read.Request = &holder.Read_QueueRequest{QueueRequest: encoded}
+		read.Request = &provider.Read_QueueRequest{QueueRequest: encoded}
 	}
-	leaderless := f == holder.Read_FRESHNESS_SERIALIZABLE
-	a, err := s.query(ctx, leaderless, &holder.Query{Scope: encodeScope(q.scope), Query: &holder.Query_Read{Read: read}})
+	leaderless := f == provider.Read_FRESHNESS_SERIALIZABLE
+	a, err := s.query(ctx, leaderless, &provider.Query{Scope: encodeScope(q.scope), Query: &provider.Query_Read{Read: read}})
 	if err != nil {
 		return nil, err
 	}
 	return resp, decodeOnly(a, resp)
 }
 
-// readRange sends a range request to a holder.
-func (s *remoteShard) readRange(ctx context.Context, req *pb.RangeRequest, f holder.Read_Freshness) (*pb.RangeResponse, error) {
+// readRange sends a range request to a provider.
+func (s *remoteShard) readRange(ctx context.Context, req *pb.RangeRequest, f provider.Read_Freshness) (*pb.RangeResponse, error) {
 	return as[*pb.RangeResponse](s.read(ctx, readRequest{keys: req}, f))
 }
 
 func (s *remoteShard) rangeStale(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.readRange(ctx, req, holder.Read_FRESHNESS_STALE)
+	return s.readRange(ctx, req, provider.Read_FRESHNESS_STALE)
 }
 
 // as narrows a response to the type that its request implies.
@@ -135,9 +135,9 @@ func as[R response](resp response, err error) (narrowed R, _ error) {
 	return narrowed, err
 }
 
-var errBadAnswer = errors.New("malformed answer from the holder of a shard")
+var errBadAnswer = errors.New("malformed answer from the provider of a shard")
 
-func decodeOnly(a *holder.Answer, resp proto.Message) error {
+func decodeOnly(a *provider.Answer, resp proto.Message) error {
 	if len(a.GetResponses()) != 1 {
 		return errBadAnswer
 	}
@@ -151,7 +151,7 @@ func decodeResponse(encoded []byte, resp proto.Message) error {
 	return nil
 }
 
-func addResponse(a *holder.Answer, resp proto.Message) error {
+func addResponse(a *provider.Answer, resp proto.Message) error {
 	encoded, err := proto.Marshal(resp)
 	if err != nil {
 		return fmt.Errorf("encode response: %w", err)
@@ -160,16 +160,16 @@ func addResponse(a *holder.Answer, resp proto.Message) error {
 	return nil
 }
 
-func decodeRead(read *holder.Read) (q readRequest, err error) {
+func decodeRead(read *provider.Read) (q readRequest, err error) {
 	q.valuePrefix = read.GetValuePrefix()
 	switch request := read.GetRequest().(type) {
-	case *holder.Read_RangeRequest:
+	case *provider.Read_RangeRequest:
 		q.keys = new(pb.RangeRequest)
 		return q, raft.DecodeRequest(request.RangeRequest, q.keys)
-	case *holder.Read_QueueRequest:
+	case *provider.Read_QueueRequest:
 		q.keys, q.queue = new(pb.RangeRequest), true
 		return q, raft.DecodeRequest(request.QueueRequest, q.keys)
-	case *holder.Read_TxnRequest:
+	case *provider.Read_TxnRequest:
 		q.txn = new(pb.TxnRequest)
 		return q, raft.DecodeRequest(request.TxnRequest, q.txn)
 	}
@@ -177,15 +177,15 @@ func decodeRead(read *holder.Read) (q readRequest, err error) {
 }
 
 // read serves a gateway's range or read-only transaction from the local replica, at the requested consistency.
-func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *shard.Scope) (*holder.Answer, error) {
+func (h servingReplica) read(ctx context.Context, read *provider.Read, scope *shard.Scope) (*provider.Answer, error) {
 	q, err := decodeRead(read)
 	if err != nil {
 		return nil, err
 	}
 	q.scope = scope
-	a := new(holder.Answer)
+	a := new(provider.Answer)
 	level := read.GetFreshness()
-	err = q.withFreshness(level == holder.Read_FRESHNESS_SERIALIZABLE, func(f freshness) error {
+	err = q.withFreshness(level == provider.Read_FRESHNESS_SERIALIZABLE, func(f freshness) error {
 		l, err := h.openFresh(ctx, q, level, f)
 		if err != nil {
 			return err
@@ -203,13 +203,13 @@ func (h servingReplica) read(ctx context.Context, read *holder.Read, scope *shar
 	return a, nil
 }
 
-func (h servingReplica) openFresh(ctx context.Context, q readRequest, level holder.Read_Freshness, f freshness) (*view, error) {
+func (h servingReplica) openFresh(ctx context.Context, q readRequest, level provider.Read_Freshness, f freshness) (*view, error) {
 	switch level {
-	case holder.Read_FRESHNESS_LINEARIZABLE, holder.Read_FRESHNESS_SERIALIZABLE:
+	case provider.Read_FRESHNESS_LINEARIZABLE, provider.Read_FRESHNESS_SERIALIZABLE:
 		return h.openView(ctx, q.spans(), f)
-	case holder.Read_FRESHNESS_CONFIRMED:
+	case provider.Read_FRESHNESS_CONFIRMED:
 		return h.openInShard(ctx, reading{h.d, q.spans()}, q.scope, h.confirmScope)
-	case holder.Read_FRESHNESS_STALE:
+	case provider.Read_FRESHNESS_STALE:
 		return h.viewOfNewest(h.d), nil
 	}
 	return nil, errBadQuery

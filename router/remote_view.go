@@ -13,10 +13,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
-// remoteView reads a remote shard at a revision. Each read is a query of its own, which any holder can
+// remoteView reads a remote shard at a revision. Each read is a query of its own, which any provider can
 // answer, unless the view is pinned.
 type remoteView struct {
 	s              *remoteShard
@@ -25,8 +25,8 @@ type remoteView struct {
 	valuePrefix    []byte
 
 	// locked caches responses by request if a transaction has locked the view's keys, and is otherwise nil. The keys may
-	// change after the decision, so later reads must come from this cache. Once sealed is set, no query goes to a holder.
-	locked map[string]*holder.Answer
+	// change after the decision, so later reads must come from this cache. Once sealed is set, no query goes to a provider.
+	locked map[string]*provider.Answer
 	sealed bool
 
 	// pin is the ID of the view that node pinnedAt keeps open for this gateway, or 0 if there is none. unpin releases it.
@@ -42,11 +42,11 @@ func (s *remoteShard) viewAt(_ context.Context, _ []keys.Span, rev int64, _ bool
 }
 
 func (s *remoteShard) newestView() shardView {
-	return &remoteView{s: s, rev: unknownRev - 1, compacted: -1, locked: make(map[string]*holder.Answer)}
+	return &remoteView{s: s, rev: unknownRev - 1, compacted: -1, locked: make(map[string]*provider.Answer)}
 }
 
 func (s *remoteShard) changesAbove(ctx context.Context, rev int64, n int) ([]int64, error) {
-	a, err := s.query(ctx, false, &holder.Query{Query: &holder.Query_Changes{Changes: &holder.Changes{Above: rev, Limit: int64(n)}}})
+	a, err := s.query(ctx, false, &provider.Query{Query: &provider.Query_Changes{Changes: &provider.Changes{Above: rev, Limit: int64(n)}}})
 	return a.GetRevisions(), err
 }
 
@@ -76,24 +76,24 @@ func (v *remoteView) Close() {
 }
 
 // query completes q with the view's settings and sends it.
-func (v *remoteView) query(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+func (v *remoteView) query(ctx context.Context, q *provider.View) (*provider.Answer, error) {
 	q.Revision, q.Compacted, q.ChildrenOf, q.Locked, q.Pin = v.rev, v.compacted, v.childrenOf, v.locked != nil, v.pin
 	q.ValuePrefix = v.valuePrefix
 	if v.pin != 0 {
 		return v.s.queryNode(ctx, v.pinnedAt, q)
 	}
-	a, err := v.s.query(ctx, true, &holder.Query{Query: &holder.Query_View{View: q}})
+	a, err := v.s.query(ctx, true, &provider.Query{Query: &provider.Query_View{View: q}})
 	if errors.Is(err, mvcc.ErrReplaced) && v.locked == nil {
-		// The holder has compacted v.rev. Remember that, so that the retry chooses a later revision.
+		// The provider has compacted v.rev. Remember that, so that the retry chooses a later revision.
 		raiseTo(&v.s.oldest, min(v.rev+1, v.s.rev.Load()))
 	}
 	return a, err
 }
 
-func (s *remoteShard) queryNode(ctx context.Context, node uint64, q *holder.View) (*holder.Answer, error) {
+func (s *remoteShard) queryNode(ctx context.Context, node uint64, q *provider.View) (*provider.Answer, error) {
 	ctx, cancel := s.r.bounded(ctx)
 	defer cancel()
-	return s.at(holder.Target{Node: node, Over: ctx}).Query(ctx, &holder.Query{Query: &holder.Query_View{View: q}})
+	return s.at(provider.Target{Node: node, Over: ctx}).Query(ctx, &provider.Query{Query: &provider.Query_View{View: q}})
 }
 
 var errNotFetched = errors.New("the transaction's response needs keys that it did not read before its commit")
@@ -109,7 +109,7 @@ func (v *remoteView) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Range
 		if v.sealed {
 			return nil, errNotFetched
 		}
-		if a, err = v.query(ctx, &holder.View{Operation: &holder.View_RangeRequest{RangeRequest: encoded}}); err != nil {
+		if a, err = v.query(ctx, &provider.View{Operation: &provider.View_RangeRequest{RangeRequest: encoded}}); err != nil {
 			return nil, err
 		}
 		if v.locked != nil {
@@ -158,7 +158,7 @@ func (v *remoteView) nextChunks(ctx context.Context, req *pb.RangeRequest, maxBy
 	if err != nil {
 		return nil, err
 	}
-	a, err := v.query(ctx, &holder.View{ChunkBytes: int64(max(maxBytes, 1)), Operation: &holder.View_RangeRequest{RangeRequest: encoded}})
+	a, err := v.query(ctx, &provider.View{ChunkBytes: int64(max(maxBytes, 1)), Operation: &provider.View_RangeRequest{RangeRequest: encoded}})
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced) && v.pin == 0:
 		return nil, mvcc.ErrCompacted // a stream cannot start again at a later revision
@@ -180,14 +180,14 @@ func (v *remoteView) nextChunks(ctx context.Context, req *pb.RangeRequest, maxBy
 	return chunks, nil
 }
 
-// pinIdleTimeouts is the number of request timeouts after which a holder releases an unused pinned view.
+// pinIdleTimeouts is the number of request timeouts after which a provider releases an unused pinned view.
 const pinIdleTimeouts = 4
 
-// openPin pins the view on one holder until Close, so that neither a compaction nor a reshard ends it.
+// openPin pins the view on one provider until Close, so that neither a compaction nor a reshard ends it.
 func (v *remoteView) openPin(ctx context.Context) error {
 	s := v.s
-	err := s.retry(ctx, true, func(ctx context.Context, to holder.Target) error {
-		a, err := s.queryNode(ctx, to.Node, &holder.View{Revision: v.rev, Compacted: v.compacted, Operation: &holder.View_OpenPin{OpenPin: true}})
+	err := s.retry(ctx, true, func(ctx context.Context, to provider.Target) error {
+		a, err := s.queryNode(ctx, to.Node, &provider.View{Revision: v.rev, Compacted: v.compacted, Operation: &provider.View_OpenPin{OpenPin: true}})
 		v.pin, v.pinnedAt = a.GetSession(), to.Node
 		return err
 	})
@@ -201,9 +201,9 @@ func (v *remoteView) openPin(ctx context.Context) error {
 		for {
 			select {
 			case <-time.After(s.r.timeout):
-				_, _ = s.queryNode(ctx, v.pinnedAt, &holder.View{Pin: v.pin})
+				_, _ = s.queryNode(ctx, v.pinnedAt, &provider.View{Pin: v.pin})
 			case <-pinned.Done():
-				_, _ = s.queryNode(ctx, v.pinnedAt, &holder.View{Pin: v.pin, Operation: &holder.View_ClosePin{ClosePin: true}})
+				_, _ = s.queryNode(ctx, v.pinnedAt, &provider.View{Pin: v.pin, Operation: &provider.View_ClosePin{ClosePin: true}})
 				return
 			case <-ctx.Done():
 				return
@@ -212,13 +212,13 @@ func (v *remoteView) openPin(ctx context.Context) error {
 	})
 }
 
-func hashOf(ctx context.Context, v shardView, q *holder.Hash) (h *holder.Hashed, err error) {
+func hashOf(ctx context.Context, v shardView, q *provider.Hash) (h *provider.Hashed, err error) {
 	switch v := v.(type) {
 	case *remoteView:
-		a, err := v.query(ctx, &holder.View{Operation: &holder.View_Hash{Hash: q}})
+		a, err := v.query(ctx, &provider.View{Operation: &provider.View_Hash{Hash: q}})
 		return a.GetHashed(), err
 	case *mvcc.View:
-		h = new(holder.Hashed)
+		h = new(provider.Hashed)
 		if q.GetWhole() {
 			h.Sum, err = v.Hash()
 		} else {

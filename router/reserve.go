@@ -20,7 +20,7 @@ const scanningWrites = 2
 
 // writeReserved proposes a write after checking its read cost and reserving memory for its response; apply could not reject
 // the write for either limit. It estimates both from the local replica, so it misses writes that are not applied yet. For a
-// remote shard, the holder makes these checks. After budget.ErrTooMuchWork or a budget.Meter error, nothing was proposed.
+// remote shard, the provider makes these checks. After budget.ErrTooMuchWork or a budget.Meter error, nothing was proposed.
 func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
 	m := budget.MeterOf(ctx)
 	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // Stranded waits for peers in two halves, each of surveySteps short sleeps. Unlike with a deadline, a pause of this
@@ -22,7 +22,7 @@ const (
 //
 // Stranded takes a second. The caller must cancel ctx when its own barrier passes, and the result is then false.
 func (r *Router) Stranded(ctx context.Context, shardID uint64) bool {
-	if r.holders == nil {
+	if r.providers == nil {
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -37,9 +37,9 @@ func (r *Router) Stranded(ctx context.Context, shardID uint64) bool {
 		}
 		silent.Add(1)
 		asking.Go(func() {
-			other := r.holders.Holder(holder.Target{Node: node, Over: ctx}, shardID, func(*holder.Status) {})
+			other := r.providers.Provider(provider.Target{Node: node, Over: ctx}, shardID, func(*provider.Status) {})
 			for {
-				if _, err := other.Query(ctx, &holder.Query{}); err == nil {
+				if _, err := other.Query(ctx, &provider.Query{}); err == nil {
 					break
 				}
 				if !timing.Sleep(ctx, surveyStep) {

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // See docs/design/revisions.md#serializable-reads.
@@ -24,7 +24,7 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, f freshness
 	floor := rev
 	for _, read := range reads {
 		if d := read.d.replica(); d == nil {
-			// Read no earlier than the cluster's compaction revision, which a holder may have applied since its last response.
+			// Read no earlier than the cluster's compaction revision, which a provider may have applied since its last response.
 			floor = max(rev, r.system.State().Order.Compacted)
 		} else if err := d.recovered(ctx); err != nil {
 			return nil, err
@@ -36,7 +36,7 @@ func (r *routing) openResolved(ctx context.Context, reads []reading, f freshness
 	known, began := max(r.shown.Load(), floor), time.Now()
 	resolved, err := r.resolveAll(ctx, reads, known)
 	if err == nil && r.partial() && time.Since(began) >= r.election {
-		// Other shards may have lost their holders meanwhile. Find new ones concurrently, because the read visits them in turn.
+		// Other shards may have lost their providers meanwhile. Find new ones concurrently, because the read visits them in turn.
 		resolved, err = r.resolveAll(ctx, reads, resolved)
 	}
 	compacted := r.system.State().Order.Compacted
@@ -109,7 +109,7 @@ func (s *localShard) resolveFor(ctx context.Context, spans []keys.Span, rev int6
 	return s.ResolvedOf(spans...), nil
 }
 
-// resolveFor asks a holder even if s has resolved rev, because the holder that reported that may have failed.
+// resolveFor asks a provider even if s has resolved rev, because the provider that reported that may have failed.
 func (s *remoteShard) resolveFor(ctx context.Context, spans []keys.Span, rev int64) (int64, error) {
 	if s.Resolved() < rev {
 		closed := false
@@ -122,11 +122,11 @@ func (s *remoteShard) resolveFor(ctx context.Context, spans []keys.Span, rev int
 			return rev, err
 		}
 	}
-	raiseTo(&s.r.shown, rev) // the query carries it to the holder
+	raiseTo(&s.r.shown, rev) // the query carries it to the provider
 	return s.readable(ctx, spans)
 }
 
-// readable returns the revision at which a holder serves a serializable read of spans. It sends a transaction that
+// readable returns the revision at which a provider serves a serializable read of spans. It sends a transaction that
 // names them only in the branch that does not run.
 func (s *remoteShard) readable(ctx context.Context, spans []keys.Span) (int64, error) {
 	txn := new(pb.TxnRequest)
@@ -134,7 +134,7 @@ func (s *remoteShard) readable(ctx context.Context, spans []keys.Span) (int64, e
 		count := &pb.RangeRequest{Key: span.Start, RangeEnd: span.RangeEnd(), CountOnly: true}
 		txn.Failure = append(txn.Failure, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: count}})
 	}
-	resp, err := s.read(ctx, readRequest{txn: txn}, holder.Read_FRESHNESS_SERIALIZABLE)
+	resp, err := s.read(ctx, readRequest{txn: txn}, provider.Read_FRESHNESS_SERIALIZABLE)
 	if err != nil {
 		return 0, err
 	}

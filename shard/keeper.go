@@ -437,7 +437,7 @@ type LeaseLife struct {
 	// RegisteredShards are the registered shards: those other than the owner that may have keys of the lease.
 	RegisteredShards []uint64
 	// Term is the leader's term, and Unregistered counts the lease's dropped registrations. If both are the same in two
-	// responses, no shard has left Holders between them.
+	// responses, no shard has left RegisteredShards between them.
 	Term, Unregistered uint64
 }
 
@@ -466,7 +466,7 @@ func (d *Data) TimeToLive(ctx context.Context, epoch AuthEpoch, id int64, keys b
 		return LeaseLife{}, false, nil
 	}
 	life := LeaseLife{Record: rec, Remaining: remaining, RegisteredShards: d.leases.Registered(id)}
-	// Read Unregistered after Holders, so that it counts every removal that Holders reflects. It is comparable only within a term.
+	// Read Unregistered after RegisteredShards, so that it counts every removal that RegisteredShards reflects. It is comparable only within a term.
 	life.Term, life.Unregistered = term, d.leases.Unregistered(id)
 	if !k.isCurrent(clock) {
 		return LeaseLife{}, false, raft.ErrNotLeader

@@ -97,7 +97,7 @@ func (d *Data) AwaitScope(ctx context.Context, bound uint64, s *Scope) error {
 }
 
 // PendingRegistrations returns the shards whose registration for a lease is committed but not yet applied, as far as
-// AwaitScope has scanned the log. Call Holders afterwards for the applied registrations.
+// AwaitScope has scanned the log. Call RegisteredShards afterwards for the applied registrations.
 func (d *Data) PendingRegistrations(id int64) (shards []uint64) {
 	d.backlog.mu.Lock()
 	defer d.backlog.mu.Unlock()

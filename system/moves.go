@@ -50,7 +50,7 @@ func (s *State) MayVote(shardID, node uint64) bool {
 	return !n.Learner && (!n.Standby || shardID != shardmap.SystemShard)
 }
 
-// VotersOf returns the nodes that store a shard and may lead it: those among Holders that have
+// VotersOf returns the nodes that store a shard and may lead it: those among StoringNodes that have
 // started and are not leaving.
 func (s *State) VotersOf(shardID uint64) []uint64 {
 	return slices.DeleteFunc(s.StoringNodes(shardID), func(node uint64) bool { return s.Nodes[node].Leaving || s.Nodes[node].DataDirID == "" })
@@ -102,7 +102,7 @@ func (c *Cluster) AdvanceMove(ctx context.Context, shardID, version uint64) erro
 
 // CheckMove returns the error with which MoveReplica would be rejected in this state, or nil.
 func (s *State) CheckMove(shardID, from, to uint64) error {
-	h, holders := s.Shards[shardID], s.StoringNodes(shardID)
+	h, storing := s.Shards[shardID], s.StoringNodes(shardID)
 	switch {
 	case !s.Active(shardID):
 		return fmt.Errorf("%w: %d", ErrNoShard, shardID)
@@ -116,9 +116,9 @@ func (s *State) CheckMove(shardID, from, to uint64) error {
 		return fmt.Errorf("%w: %s has no replica of shard %d", ErrBadMove, s.nodeName(from), shardID)
 	case to != 0:
 		return s.checkTarget(h, to)
-	case slices.Contains(holders, from) && len(holders) <= s.Placement.Factor:
+	case slices.Contains(storing, from) && len(storing) <= s.Placement.Factor:
 		return fmt.Errorf("%w: shard %d would have %d replicas, and the replication factor is %d; name a node to move the replica to",
-			ErrBadMove, shardID, len(holders)-1, s.Placement.Factor)
+			ErrBadMove, shardID, len(storing)-1, s.Placement.Factor)
 	}
 	return nil
 }

@@ -119,11 +119,11 @@ func TestFirstCopysets(t *testing.T) {
 	s = placed(t, 7, 7, 3)
 	count := make(map[uint64]int)
 	for id, h := range s.m.State().Shards {
-		holders := s.m.State().StoringNodes(id)
-		if len(holders) != 3 || holders[0] <= 3 && holders[2] > 3 || !maps.Equal(h.Born, h.Replicas) || !s.m.State().Initial(id) {
+		storing := s.m.State().StoringNodes(id)
+		if len(storing) != 3 || storing[0] <= 3 && storing[2] > 3 || !maps.Equal(h.Born, h.Replicas) || !s.m.State().Initial(id) {
 			t.Errorf("shard %d: %+v", id, h)
 		}
-		for _, node := range holders {
+		for _, node := range storing {
 			count[node]++
 		}
 	}

@@ -25,7 +25,7 @@ func (m *Member) Answer(lockMetrics func(batch []byte) error) {
 	s := m.shardServer()
 	s.Waits, s.LockMetrics = m.Locks.Waits, lockMetrics
 	s.TakeOver = m.Placement.TakeOver
-	s.Open, s.Holder = m.Router.Coordinates, remote.NewHolderServer(m.Router.Holding(), m.Budgets)
+	s.Open, s.Provider = m.Router.Coordinates, remote.NewProviderServer(m.Router.Providing(), m.Budgets)
 	if m.Placing != nil {
 		s.Placement = m.Placing.Serve
 	}

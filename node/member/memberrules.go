@@ -171,11 +171,11 @@ func (r *memberRules) checkQuorums(id uint64) error {
 		if r.state.Placement.Factor == 0 || r.state.ReplicaOf(shardID, id) == 0 {
 			continue
 		}
-		holders := r.state.StoringNodes(shardID)
-		reached := slices.DeleteFunc(slices.Clone(holders), func(node uint64) bool { return !r.reached(node, false) })
-		if len(reached) < majority(len(holders)) {
+		storing := r.state.StoringNodes(shardID)
+		reached := slices.DeleteFunc(slices.Clone(storing), func(node uint64) bool { return !r.reached(node, false) })
+		if len(reached) < majority(len(storing)) {
 			return fmt.Errorf("%w: shard %d has no quorum, with %d of %d replicas reachable; start its nodes first",
-				system.ErrCannotDrain, shardID, len(reached), len(holders))
+				system.ErrCannotDrain, shardID, len(reached), len(storing))
 		}
 	}
 	return nil

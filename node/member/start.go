@@ -114,9 +114,9 @@ func (m *Member) startData() error {
 func (m *Member) StartRouter() {
 	m.Router = router.New(router.Config{
 		System: m.Cluster, Order: m.oracle(), UserStore: m.Cluster, PeerLeaders: m.Leaders(), Self: m.Roster.self,
-		Replicas:    hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
-		PeerHolders: remote.Holders{Mesh: m.Network},
-		Reports:     &m.Board, Election: m.c.Election, Suspect: m.SingledOut,
+		Replicas:      hooked[router.Replicas](m.c.Hooks.Replicas, m.Replicas),
+		PeerProviders: remote.Providers{Mesh: m.Network},
+		Reports:       &m.Board, Election: m.c.Election, Suspect: m.SingledOut,
 		CrossShardWrites: m.c.CrossShardWrites, Timeout: m.c.Timeout, Compactor: m.c.Defragment, Budgets: m.Budgets, Delivery: m.Delivery,
 		IdleShards: m.c.Resolved.load(m.Cluster.ClusterID()),
 	})

@@ -19,7 +19,7 @@ var (
 	ErrApart = errors.New("the shards are not on the same nodes")
 	// ErrManual is returned for an automatic merge at a split point that an operator chose.
 	ErrManual = errors.New("a manual split point cannot be merged automatically")
-	// ErrNoRoom is returned if a holder's disk has too little space for the copy.
+	// ErrNoRoom is returned if the disk of a node that stores the shard has too little space for the copy.
 	ErrNoRoom = errors.New("not enough disk space for the copy")
 )
 

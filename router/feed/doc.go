@@ -1,8 +1,8 @@
-// Package feed carries watch events from a holder of a shard to a gateway without a replica.
+// Package feed carries watch events from a provider of a shard to a gateway without a replica.
 //
-// A gateway has one Feed per remote shard, whatever the number of its watchers, and the holder has a Source
+// A gateway has one Feed per remote shard, whatever the number of its watchers, and the provider has a Source
 // for it. The gateway polls for one frame at a time, which is the flow control. No call is retried: after
-// any failure the gateway opens a new feed, on any holder, with each watcher at its cursor.
+// any failure the gateway opens a new feed, on any provider, with each watcher at its cursor.
 //
 // See docs/design/remote-shards.md.
 package feed

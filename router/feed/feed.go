@@ -13,16 +13,16 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
-// Conn sends a query to one holder, once. It fails if the holder knows no leader: its replica may have been
+// Conn sends a query to one provider, once. It fails if the provider knows no leader: its replica may have been
 // partitioned or removed, and would then stay silent for ever.
-type Conn func(ctx context.Context, q *holder.Query) (*holder.Answer, error)
+type Conn func(ctx context.Context, q *provider.Query) (*provider.Answer, error)
 
 // Config describes the shard that a Feed watches.
 type Config struct {
-	// Connect waits for a holder.
+	// Connect waits for a provider.
 	Connect func(ctx context.Context) (Conn, error)
 	// Go runs the feed's goroutine, unless the node is stopping.
 	Go func(func(context.Context)) error
@@ -34,7 +34,7 @@ const (
 	// reconnectPause is the time between the failure of a feed and the next attempt.
 	reconnectPause = 5 * time.Millisecond
 	// maxPatience bounds, in heartbeats, how long a call may take. The limit starts at two and doubles with
-	// each timeout in a row, because a large frame looks like a stalled holder.
+	// each timeout in a row, because a large frame looks like a stalled provider.
 	maxPatience = 64
 )
 
@@ -56,7 +56,7 @@ type Feed struct {
 	// want is the highest revision that a group has waited for, and wantSent what the source knows of that.
 	want, wantSent int64
 	// last has the progress of the present source's latest frame.
-	last *holder.Frame
+	last *provider.Frame
 	// awaiting are the groups to wake when the progress reaches a revision.
 	awaiting map[*Group]int64
 	// queued counts the paced groups that have queued each event.
@@ -146,11 +146,11 @@ func (f *Feed) reset(ctx context.Context) bool {
 }
 
 // nextChange returns what the source has yet to be told, and whether that is anything.
-func (f *Feed) nextChange() (c *holder.FeedChange, ok bool) {
+func (f *Feed) nextChange() (c *provider.FeedChange, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := min(len(f.closed), maxFrameBytes/eventOverhead)
-	c = &holder.FeedChange{Close: f.closed[:n:n], Want: f.want}
+	c = &provider.FeedChange{Close: f.closed[:n:n], Want: f.want}
 	size := 0
 	for w := range f.unsent {
 		if size >= maxFrameBytes {
@@ -160,7 +160,7 @@ func (f *Feed) nextChange() (c *holder.FeedChange, ok bool) {
 		f.lastWatcher++
 		w.feedID, f.open[f.lastWatcher] = f.lastWatcher, w
 		o := &w.options
-		c.Open = append(c.Open, &holder.Watcher{
+		c.Open = append(c.Open, &provider.Watcher{
 			Id: w.feedID, Key: o.Key, RangeEnd: o.End, From: w.next, Compacted: o.Compacted,
 			PrevKv: o.PrevKV, NoPut: o.NoPut, NoDelete: o.NoDelete, Places: o.SubRevisions,
 			PrevValueLimit: int64(o.PrevValueLimit),
@@ -175,7 +175,7 @@ func (f *Feed) nextChange() (c *holder.FeedChange, ok bool) {
 var errBadFrame = errors.New("malformed frame")
 
 // decode returns the batches of a frame.
-func decode(frame *holder.Frame) ([]mvcc.WatchBatch, error) {
+func decode(frame *provider.Frame) ([]mvcc.WatchBatch, error) {
 	events := make([]*mvccpb.Event, len(frame.GetEvents()))
 	for i, encoded := range frame.GetEvents() {
 		events[i] = new(mvccpb.Event)
@@ -197,7 +197,7 @@ func decode(frame *holder.Frame) ([]mvcc.WatchBatch, error) {
 }
 
 // receive hands a frame to the watchers, and reports whether there are any.
-func (f *Feed) receive(frame *holder.Frame) (watched bool, err error) {
+func (f *Feed) receive(frame *provider.Frame) (watched bool, err error) {
 	batches, err := decode(frame)
 	if err != nil {
 		return false, err
@@ -223,7 +223,7 @@ func (f *Feed) receive(frame *holder.Frame) (watched bool, err error) {
 }
 
 var (
-	errTimeout = errors.New("the holder did not respond in time")
+	errTimeout = errors.New("the provider did not respond in time")
 	errUnused  = errors.New("the feed has no watchers")
 )
 
@@ -235,14 +235,14 @@ type session struct {
 	patience int
 }
 
-func (s *session) call(ctx context.Context, q *holder.Query) (*holder.Answer, error) {
+func (s *session) call(ctx context.Context, q *provider.Query) (*provider.Answer, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, time.Duration(s.patience)*s.f.c.Heartbeat, errTimeout)
 	defer cancel()
 	return s.conn(ctx, q)
 }
 
-func (s *session) change(ctx context.Context, c *holder.FeedChange) (*holder.Answer, error) {
-	return s.call(ctx, &holder.Query{Query: &holder.Query_FeedChange{FeedChange: c}})
+func (s *session) change(ctx context.Context, c *provider.FeedChange) (*provider.Answer, error) {
+	return s.call(ctx, &provider.Query{Query: &provider.Query_FeedChange{FeedChange: c}})
 }
 
 // run opens a source and uses it until a call fails, or it has been unused for a heartbeat.
@@ -277,7 +277,7 @@ func (s *session) sendChanges(ctx context.Context, id uint64) error {
 
 func (s *session) pollFrames(ctx context.Context, id uint64) error {
 	for used := time.Now(); time.Since(used) <= s.f.c.Heartbeat; {
-		answer, err := s.call(ctx, &holder.Query{Query: &holder.Query_FeedPoll{FeedPoll: id}})
+		answer, err := s.call(ctx, &provider.Query{Query: &provider.Query_FeedPoll{FeedPoll: id}})
 		if err != nil {
 			return err
 		}

@@ -23,7 +23,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // rig is a feed that is connected directly to sources of one store.
@@ -32,7 +32,7 @@ type rig struct {
 	db    *pebble.DB
 	store *mvcc.Store
 	feed  *Feed
-	// budgets, node and cache are the holder's.
+	// budgets, node and cache are the provider's.
 	budgets *budget.Set
 	node    *delivery.Node
 	cache   mvcc.HistoryCache
@@ -84,8 +84,8 @@ func withRig(t *testing.T, lose func() bool, fn func(r *rig)) {
 func (r *rig) connect(context.Context) (Conn, error) {
 	source := NewSource(r.store, r.node, &r.cache, func(rev int64) { go r.store.Resolve(rev) })
 	r.sources = append(r.sources, source)
-	return func(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
-		a = &holder.Answer{Session: 1}
+	return func(ctx context.Context, q *provider.Query) (a *provider.Answer, err error) {
+		a = &provider.Answer{Session: 1}
 		if c := q.GetFeedChange(); c != nil {
 			source.Change(c)
 		} else {

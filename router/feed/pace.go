@@ -12,7 +12,7 @@ import (
 // at its cursor when its client polls and there is room. If there is none, a step of the pacer reserves memory for
 // one batch.
 
-// Pace subjects the group to a pacer. It must be called before Add. The holder has its own cache.
+// Pace subjects the group to a pacer. It must be called before Add. The provider has its own cache.
 func (g *Group) Pace(p mvcc.Pacer, _ *mvcc.HistoryCache) { g.pacer = p }
 
 // admit reports whether a batch may be queued. If not, it closes the watcher.

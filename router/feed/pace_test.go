@@ -13,7 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// While all history reads of the holder wait, its feeds deliver live events and report no false progress.
+// While all history reads of the provider wait, its feeds deliver live events and report no false progress.
 func TestResumingWatchersDelayNoLiveWatcher(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		const puts = 100

@@ -11,7 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 const (
@@ -27,7 +27,7 @@ func eventBytes(e *mvccpb.Event) int {
 	return len(e.GetKv().GetKey()) + len(e.GetKv().GetValue()) + len(e.GetPrevKv().GetValue()) + eventOverhead
 }
 
-// Source is the holder's end of a feed. It is safe for concurrent use.
+// Source is the provider's end of a feed. It is safe for concurrent use.
 type Source struct {
 	// resolve has the shard's leader close a revision.
 	resolve func(rev int64)
@@ -74,7 +74,7 @@ func (s *Source) Close() {
 }
 
 // Change opens and closes watchers.
-func (s *Source) Change(c *holder.FeedChange) {
+func (s *Source) Change(c *provider.FeedChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, w := range c.GetOpen() {
@@ -96,7 +96,7 @@ func (s *Source) Change(c *holder.FeedChange) {
 }
 
 // Next returns a frame when there are events or wanted progress, and at the latest after heartbeat.
-func (s *Source) Next(ctx context.Context, heartbeat time.Duration) (*holder.Frame, error) {
+func (s *Source) Next(ctx context.Context, heartbeat time.Duration) (*provider.Frame, error) {
 	timer := time.NewTimer(heartbeat)
 	defer timer.Stop()
 	for due := false; ; {
@@ -114,7 +114,7 @@ func (s *Source) Next(ctx context.Context, heartbeat time.Duration) (*holder.Fra
 }
 
 // frame returns the next frame. It returns nil if none is due, and then the source is woken when one may be.
-func (s *Source) frame(due bool) (*holder.Frame, error) {
+func (s *Source) frame(due bool) (*provider.Frame, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.stream.Settle()
@@ -151,8 +151,8 @@ func (s *Source) frame(due bool) (*holder.Frame, error) {
 }
 
 // eventsLocked returns a frame with the watchers' next batches.
-func (s *Source) eventsLocked() (*holder.Frame, error) {
-	frame, indexes := new(holder.Frame), make(map[*mvccpb.Event]uint32)
+func (s *Source) eventsLocked() (*provider.Frame, error) {
+	frame, indexes := new(provider.Frame), make(map[*mvccpb.Event]uint32)
 	for size := 0; size < maxFrameBytes; {
 		b, ok, err := s.group.Poll()
 		if err != nil || !ok {
@@ -161,7 +161,7 @@ func (s *Source) eventsLocked() (*holder.Frame, error) {
 		if b.CompactRev != 0 {
 			s.group.Remove(b.ID)
 		}
-		batch := &holder.Batch{Watcher: b.ID, Places: b.SubRevisions, Revision: b.Rev, CompactRevision: b.CompactRev}
+		batch := &provider.Batch{Watcher: b.ID, Places: b.SubRevisions, Revision: b.Rev, CompactRevision: b.CompactRev}
 		for _, e := range b.Events {
 			index, shared := indexes[e]
 			if !shared {

@@ -1,5 +1,5 @@
 // Package leader declares how a gateway calls a data shard's leader: on its own node,
-// on another, or through a holder of the shard.
+// on another, or through a provider of the shard.
 package leader
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
@@ -82,17 +82,17 @@ type Leaders interface {
 	CloseRevision(ctx context.Context, node uint64, rev int64, shards []uint64) (indexes map[uint64]uint64, err error)
 }
 
-// Holders reaches the replicas on other nodes, for the shards of which this node has none.
-type Holders interface {
-	// Holder returns a node's replica of a shard. Its calls pass each status that the node sends to note,
+// Providers reaches the replicas on other nodes, for the shards of which this node has none.
+type Providers interface {
+	// Provider returns a node's replica of a shard. Its calls pass each status that the node sends to note,
 	// before they return, and nil if the node was unreachable.
-	Holder(to holder.Target, shardID uint64, note func(*holder.Status)) Holder
+	Provider(to provider.Target, shardID uint64, note func(*provider.Status)) Provider
 }
 
-// Holder is a replica on another node. It takes the calls of a Leader, forwards them if it does not lead,
+// Provider is a replica on another node. It takes the calls of a Leader, forwards them if it does not lead,
 // and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
-type Holder interface {
+type Provider interface {
 	Leader
 	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
-	Query(ctx context.Context, q *holder.Query) (*holder.Answer, error)
+	Query(ctx context.Context, q *provider.Query) (*provider.Answer, error)
 }

@@ -1,5 +1,5 @@
 // Package remote sends calls that need a leader to the leader's node, over package peer, and
-// those of a gateway without a replica to a holder of the shard. A request is a method byte and arguments. A response is a code byte and a result or error text.
+// those of a gateway without a replica to a provider of the shard. A request is a method byte and arguments. A response is a code byte and a result or error text.
 // methods.go lists all methods.
 //
 // A call is sent once. If it finds no leader or certainly had no effect, it returns

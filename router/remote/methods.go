@@ -49,18 +49,18 @@ const (
 	methodRenewBatch         byte = 73
 )
 
-// Methods of a holder, called by a gateway without a replica.
+// Methods of a provider, called by a gateway without a replica.
 const (
-	// methodHolder wraps a call of a data shard. Its response has the holder's status, the ID of the response's
+	// methodProvider wraps a call of a data shard. Its response has the provider's status, the ID of the response's
 	// remaining pieces or 0, and the wrapped call's response or the first piece of it.
-	methodHolder byte = 48
-	// methodWrite and methodQuery are sent only inside methodHolder or methodMetered.
+	methodProvider byte = 48
+	// methodWrite and methodQuery are sent only inside methodProvider or methodMetered.
 	methodWrite byte = 49
 	methodQuery byte = 50
 	// methodPiece fetches the next piece of a large response.
 	methodPiece byte = 51
-	// methodMetered is methodHolder for a response that the gateway must have room for. The request also has that room, the
-	// client and the urgency, and the response the size. If the room is too small, a holder does nothing and returns budget.ErrShort.
+	// methodMetered is methodProvider for a response that the gateway must have room for. The request also has that room, the
+	// client and the urgency, and the response the size. If the room is too small, a provider does nothing and returns budget.ErrShort.
 	methodMetered byte = 90
 )
 
@@ -128,11 +128,11 @@ var methods = [256]method{
 	methodFingerprint:        {data: serveFingerprint, anyReplica: true},
 	methodRenewBatch:         {data: serveRenewBatch},
 
-	methodHolder:  holderMethod(methodHolder),
-	methodWrite:   {wrapped: serveWrite},
-	methodQuery:   {}, // HolderServer.carryOut serves it from the local replica
-	methodPiece:   holderMethod(methodPiece),
-	methodMetered: holderMethod(methodMetered),
+	methodProvider: providerMethod(methodProvider),
+	methodWrite:    {wrapped: serveWrite},
+	methodQuery:    {}, // ProviderServer.carryOut serves it from the local replica
+	methodPiece:    providerMethod(methodPiece),
+	methodMetered:  providerMethod(methodMetered),
 
 	methodMissed:         {node: (*Server).missed},
 	methodCloseRevisions: {node: (*Server).closeRevisions},
@@ -158,7 +158,7 @@ type method struct {
 	// data serves the request on this node's replica of a data shard. It waits for a new leader to serve, unless anyReplica is set.
 	data       dataCall
 	anyReplica bool
-	// wrapped, if not nil, serves the request inside methodHolder or methodMetered. The holder passes it on to the shard's leader.
+	// wrapped, if not nil, serves the request inside methodProvider or methodMetered. The provider passes it on to the shard's leader.
 	wrapped leaderCall
 }
 
@@ -172,7 +172,7 @@ type (
 	action func(ctx context.Context, dst []byte) ([]byte, error)
 )
 
-// leaderMethod returns the row of a method that a data shard's leader serves, either directly or through a holder.
+// leaderMethod returns the row of a method that a data shard's leader serves, either directly or through a provider.
 func leaderMethod(call leaderCall) method {
 	return method{data: func(d *shard.Data, r *reader) action { return call(d, r) }, wrapped: call}
 }

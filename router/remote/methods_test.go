@@ -46,7 +46,7 @@ var pinnedNumbers = map[string]int{
 	"methodReport":        43,
 	"methodPlacement":     46,
 	"methodLockMetrics":   47,
-	"methodHolder":        48,
+	"methodProvider":      48,
 	"methodWrite":         49,
 	"methodQuery":         50,
 	"methodPiece":         51,
@@ -132,7 +132,7 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 }
 
 // A gateway without a replica reaches a leader only through these methods.
-func TestMethodsThatAHolderPassesOn(t *testing.T) {
+func TestMethodsThatAProviderPassesOn(t *testing.T) {
 	want := []byte{
 		methodConfirm, methodCloseRevision, methodRaise, methodCompactTo, methodRenew, methodTimeToLive, methodAwaitEnded, methodRegister,
 		methodDrop, methodFinish, methodAbort, methodResolveTransaction, methodRenewAhead, methodReleaseLeases, methodWrite,

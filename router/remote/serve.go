@@ -20,8 +20,8 @@ type Server struct {
 	SystemLog *raft.Replica
 	// Shard, if not nil, returns this node's replica of a data shard, or nil.
 	Shard func(id uint64) *shard.Data
-	// Holder serves gateways without a replica; nil until the node has a router.
-	Holder *HolderServer
+	// Provider serves gateways without a replica; nil until the node has a router.
+	Provider *ProviderServer
 	// Unfit, if not nil, reports that the node takes over no leadership: it is about to stop
 	// or can't write.
 	Unfit func() bool

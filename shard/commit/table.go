@@ -242,18 +242,18 @@ func (t *Table) HasEnded(r lease.Ref) bool {
 }
 
 // TransactionsOf returns the transactions that hold keys and that name a lease or are its end.
-func (t *Table) TransactionsOf(id int64) (holders []ID) {
+func (t *Table) TransactionsOf(id int64) (ids []ID) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if t.leases[id] == 0 && t.ends[id] == 0 {
 		return nil
 	}
-	for holder, h := range t.held {
+	for transaction, h := range t.held {
 		if h.End.Lease.ID == id && !h.End.IsZero() || slices.Contains(h.Leases, id) {
-			holders = append(holders, holder)
+			ids = append(ids, transaction)
 		}
 	}
-	return holders
+	return ids
 }
 
 // AllHeld returns the transactions that hold keys.

@@ -68,7 +68,7 @@ type Shard struct {
 	AutoSplit bool
 	// StoringNodes are the nodes with a replica that votes and stays, and Learners the learner nodes with a replica.
 	StoringNodes, Learners []uint64
-	// Leader is 0 if no leader reports. Healthy are those of Holders that lead or follow without
+	// Leader is 0 if no leader reports. Healthy are those of StoringNodes that lead or follow without
 	// delay.
 	Leader  uint64
 	Healthy []uint64

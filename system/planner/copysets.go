@@ -84,9 +84,9 @@ func (p *planning) clusters() [][]uint64 {
 	votes := make(map[*placed]evidence, len(p.shards))
 	for _, s := range p.shards {
 		var e evidence
-		holders := s.after()
+		storing := s.after()
 		for _, other := range p.shards {
-			if !other.pinned() && slices.Equal(holders, other.after()) {
+			if !other.pinned() && slices.Equal(storing, other.after()) {
 				e.all++
 				e.stable += 1 - rank(other.Move.Recent || other.Move.Running)
 			}
@@ -127,8 +127,8 @@ func (p *planning) unite(groups [][]uint64, nodes []uint64) [][]uint64 {
 // shared returns the weight of the replicas on some nodes whose shards also have a replica in a set.
 func (p *planning) shared(set []uint64, nodes ...uint64) (weight float64) {
 	for _, s := range p.shards {
-		if holders := s.after(); overlap(holders, set) > 0 {
-			weight += s.weight * float64(overlap(holders, nodes))
+		if storing := s.after(); overlap(storing, set) > 0 {
+			weight += s.weight * float64(overlap(storing, nodes))
 		}
 	}
 	return weight
@@ -169,9 +169,9 @@ func (p *planning) cost(sets [][]uint64) (c cost) {
 		if s.pinned() {
 			continue
 		}
-		most, holders := 0, s.after()
+		most, storing := 0, s.after()
 		for _, set := range sets {
-			most = max(most, overlap(holders, set))
+			most = max(most, overlap(storing, set))
 		}
 		c.copies += max(p.Factor-most, 0)
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Initial returns the holders of each shard of a new cluster. It uses only c.Factor, which must be between 1 and
+// Initial returns the nodes that store each shard of a new cluster. It uses only c.Factor, which must be between 1 and
 // the number of nodes, and the nodes' order, IDs and zones.
 //
 // Consecutive nodes form copysets, of which the last also takes the leftover nodes. Copysets then exchange nodes to span
@@ -20,8 +20,8 @@ func Initial(c *Cluster, shards int) [][]uint64 {
 	for improved := true; improved; {
 		sets, improved = p.swapForZones(sets)
 	}
-	holders, assigned, replicas := make([][]uint64, shards), make([]int, len(sets)), make(map[uint64]int)
-	for i := range holders {
+	storing, assigned, replicas := make([][]uint64, shards), make([]int, len(sets)), make(map[uint64]int)
+	for i := range storing {
 		at := 0
 		for j := range sets {
 			if assigned[j]*len(sets[at]) < assigned[at]*len(sets[j]) {
@@ -30,12 +30,12 @@ func Initial(c *Cluster, shards int) [][]uint64 {
 		}
 		assigned[at]++
 		for range c.Factor {
-			best := slices.MinFunc(without(sets[at], holders[i]), func(a, b uint64) int {
-				return cmp.Or(cmp.Compare(p.sameZone(holders[i], a), p.sameZone(holders[i], b)), cmp.Compare(replicas[a], replicas[b]))
+			best := slices.MinFunc(without(sets[at], storing[i]), func(a, b uint64) int {
+				return cmp.Or(cmp.Compare(p.sameZone(storing[i], a), p.sameZone(storing[i], b)), cmp.Compare(replicas[a], replicas[b]))
 			})
-			holders[i] = replaced(holders[i], 0, best)
+			storing[i] = replaced(storing[i], 0, best)
 			replicas[best]++
 		}
 	}
-	return holders
+	return storing
 }

@@ -10,9 +10,9 @@ func TestInitialPlacementSurvivesAZone(t *testing.T) {
 		c := cluster(len(zones))
 		c.zones(zones)
 		all := Initial(c, 12)
-		for _, holders := range all {
-			if len(holders) != 3 || (&planning{Cluster: c}).exposed(holders) {
-				t.Errorf("%s: a shard is on %v", zones, holders)
+		for _, storing := range all {
+			if len(storing) != 3 || (&planning{Cluster: c}).exposed(storing) {
+				t.Errorf("%s: a shard is on %v", zones, storing)
 			}
 		}
 		c = cluster(len(zones), all...)

@@ -9,12 +9,12 @@ import (
 )
 
 // cluster returns a settled cluster with factor 3 and healthy, idle shards. Shard IDs count from 2.
-func cluster(nodes int, holders ...[]uint64) *Cluster {
+func cluster(nodes int, storing ...[]uint64) *Cluster {
 	c := &Cluster{Factor: 3, SplitLoad: 1000, SplitBytes: 1 << 20, Settled: true}
 	for id := range uint64(nodes) {
 		c.Nodes = append(c.Nodes, Node{ID: id + 1, Name: fmt.Sprint("n", id+1), Eligible: true, Up: true, Cores: 2})
 	}
-	for i, h := range holders {
+	for i, h := range storing {
 		c.Shards = append(c.Shards, Shard{
 			ID: uint64(i + 2), Start: []byte{byte('a' + i)}, StoringNodes: h, Healthy: h, Leader: h[0], Measured: true,
 		})

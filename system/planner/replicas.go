@@ -11,8 +11,8 @@ func (p *planning) chooseTargets() {
 	// Shards that need no change go first, so that the others fill the remaining room.
 	var open []*placed
 	for _, s := range p.shards {
-		closest, holders := p.closestCopysets(s), s.after()
-		if len(closest) == 1 && len(holders) == p.Factor && overlap(holders, p.Copysets[closest[0]]) == p.Factor {
+		closest, storing := p.closestCopysets(s), s.after()
+		if len(closest) == 1 && len(storing) == p.Factor && overlap(storing, p.Copysets[closest[0]]) == p.Factor {
 			p.assign(s, closest[0])
 		} else {
 			open = append(open, s)
@@ -25,15 +25,15 @@ func (p *planning) chooseTargets() {
 
 // closestCopysets returns the copysets that a shard is closest to.
 func (p *planning) closestCopysets(s *placed) (closest []int) {
-	holders := s.after()
+	storing := s.after()
 	// A shard changes its copyset one replica at a time. Its latest move shows the direction.
 	if from, to := p.copysetOf(s.Move.From), p.copysetOf(s.Move.To); !s.Move.Cancelled && !s.Move.Manual &&
-		from >= 0 && to >= 0 && from != to && slices.Contains(holders, s.Move.To) {
+		from >= 0 && to >= 0 && from != to && slices.Contains(storing, s.Move.To) {
 		return []int{to}
 	}
 	most := -1
 	for i, set := range p.Copysets {
-		switch n := min(overlap(holders, set), p.Factor); {
+		switch n := min(overlap(storing, set), p.Factor); {
 		case n > most:
 			most, closest = n, []int{i}
 		case n == most:
@@ -60,10 +60,10 @@ func (p *planning) level(copyset int) (weight float64) {
 // second, and prefers light nodes third. A pinned shard keeps its usable replicas wherever they are.
 func (p *planning) assign(s *placed, copyset int) {
 	p.retarget(s, nil)
-	holders, candidates := s.after(), p.Copysets[copyset]
+	storing, candidates := s.after(), p.Copysets[copyset]
 	var target []uint64
 	if s.pinned() {
-		if kept := without(holders, without(holders, p.usable)); len(kept) < p.Factor {
+		if kept := without(storing, without(storing, p.usable)); len(kept) < p.Factor {
 			target = kept
 		} else {
 			candidates = kept
@@ -72,7 +72,7 @@ func (p *planning) assign(s *placed, copyset int) {
 	for candidates = without(candidates, target); len(target) < p.Factor && len(candidates) > 0; {
 		best := slices.MinFunc(candidates, func(a, b uint64) int {
 			return cmp.Or(cmp.Compare(p.sameZone(target, a), p.sameZone(target, b)),
-				cmp.Compare(rank(!slices.Contains(holders, a)), rank(!slices.Contains(holders, b))),
+				cmp.Compare(rank(!slices.Contains(storing, a)), rank(!slices.Contains(storing, b))),
 				cmp.Compare(rank(p.avoids(s, a)), rank(p.avoids(s, b))), cmp.Compare(p.weight[a], p.weight[b]))
 		})
 		target, candidates = replaced(target, 0, best), replaced(candidates, best, 0)

@@ -15,7 +15,7 @@ const (
 	othersPart = 8
 	// lightPart is the part of a pool up to which a client may overtake a large request that waits for room.
 	lightPart = 16
-	// maxSpare bounds the holders that are kept for reuse.
+	// maxSpare bounds the shares that are kept for reuse.
 	maxSpare = 64
 	// shortlist is how many waiting clients compete for a turn. Comparing thousands at each release would take longer
 	// than their calls.
@@ -29,14 +29,14 @@ type pool struct {
 	// waited is the total waiting time in nanoseconds.
 	waited atomic.Int64
 
-	// mu protects the following fields, and all holders and waiters.
+	// mu protects the following fields, and all shares and waiters.
 	mu   sync.Mutex
 	used int64
 	// shares has the clients that hold or wait, and users the totals of their users.
 	shares map[Client]*share
 	users  map[string]*load
 	spare  []*share
-	// waiting has the holders with a waiter, and queued counts the waiters.
+	// waiting has the shares with a waiter, and queued counts the waiters.
 	waiting []*share
 	queued  int
 	// unsorted counts the moves since waiting was sorted. It stays in the order of turns, except that a change of a
@@ -134,7 +134,7 @@ func (p *pool) shareOf(client Client) *share {
 	return h
 }
 
-// forget drops a holder that neither holds nor waits.
+// forget drops a share that neither holds nor waits.
 func (p *pool) forget(h *share) {
 	if h.held > 0 || h.queued > 0 {
 		return

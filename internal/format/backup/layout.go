@@ -64,8 +64,8 @@ func (p *Plan) IsZero() bool { return p.Placement == Placement{} && len(p.AutoSp
 // Omitted returns the IDs of the shards that a member does not hold.
 func (p *Plan) Omitted(member uint64) map[uint64]bool {
 	omitted := make(map[uint64]bool)
-	for i, holders := range p.StoringNodes {
-		if !slices.Contains(holders, member) {
+	for i, nodes := range p.StoringNodes {
+		if !slices.Contains(nodes, member) {
 			omitted[shardmap.FirstDataShard+uint64(i)] = true
 		}
 	}

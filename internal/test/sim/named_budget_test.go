@@ -92,7 +92,7 @@ func TestResponsesAreReservedBeforeAnythingChanges(t *testing.T) {
 	})
 }
 
-func TestHolderDropsTheResponseOfACallerThatHasGone(t *testing.T) {
+func TestProviderDropsTheResponseOfACallerThatHasGone(t *testing.T) {
 	withLargeRanges(t, func(c *cluster, _ *process, kv pb.KVClient) {
 		ctx, cancel := context.WithCancel(c.ctx)
 		defer cancel()
@@ -101,7 +101,7 @@ func TestHolderDropsTheResponseOfACallerThatHasGone(t *testing.T) {
 				return interference{}
 			}
 			if c.at(4).member.Budgets.PeerResponses.Usage().Used == 0 {
-				c.tb.Error("the holder has reserved nothing")
+				c.tb.Error("the provider has reserved nothing")
 			}
 			cancel()
 			return interference{before: 100 * time.Millisecond}

@@ -202,7 +202,7 @@ func TestReadAfterASlowDiskDoesNotGoBack(t *testing.T) {
 	})
 }
 
-// A gateway's watch leaves a holder whose disk turns slow, and so does that node's own watch.
+// A gateway's watch leaves a provider whose disk turns slow, and so does that node's own watch.
 func TestWatchesLeaveASlowDisk(t *testing.T) {
 	withDisks(t, options{hides: func(node, _ uint64) bool { return node == 3 }}, func(c *cluster) {
 		c.node(3).read(c.tb, "a", "")

@@ -115,8 +115,8 @@ func TestQuietReadRespectsARevocation(t *testing.T) {
 	})
 }
 
-// The gateway lags in the system shard, and learns of auth only from the barrier of a holder that lags in the data shard.
-func TestQuietHolderReportsTheAuthEpoch(t *testing.T) {
+// The gateway lags in the system shard, and learns of auth only from the barrier of a provider that lags in the data shard.
+func TestQuietProviderReportsTheAuthEpoch(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		c.onlyThrough(6)
 		gate.read(c.tb, "b/first", "")

@@ -153,7 +153,7 @@ func TestBackupCoversRemoteShards(t *testing.T) {
 			time.Sleep(time.Minute)
 		}}
 		if err := gate.router.WriteSnapshot(c.ctx, got, nil); err != nil || !bytes.Equal(got.Bytes(), want.Bytes()) || got.Len() < 8*600<<10 {
-			c.tb.Errorf("the backup has %d bytes (%v), want the same %d as through a holder", got.Len(), err, want.Len())
+			c.tb.Errorf("the backup has %d bytes (%v), want the same %d as through a provider", got.Len(), err, want.Len())
 		}
 		c.awaitWiped(4, shardB)
 	})

@@ -27,12 +27,12 @@ func (p *process) streamValues(ctx context.Context, key, end string) (values str
 	return values, err
 }
 
-// compactB has node 4 write to shard B and compact it, and waits until the holders have done so.
+// compactB has node 4 write to shard B and compact it, and waits until the providers have done so.
 func (c *cluster) compactB() {
 	c.tb.Helper()
 	rev := c.at(4).put(c.tb, "b/x", "1")
 	c.at(4).compact(c.tb, rev)
-	c.eventually("the holders have compacted", func() bool {
+	c.eventually("the providers have compacted", func() bool {
 		for _, node := range []uint64{4, 5, 6} {
 			if c.at(node).shards()[shardB].Store().Compacted() < rev {
 				return false
@@ -68,8 +68,8 @@ func TestReadBelowARemoteCompactionEnds(t *testing.T) {
 	})
 }
 
-// No holder knows a leader, and the one that takes the read stalls.
-func TestGatewayLeavesAStalledLeaderlessHolder(t *testing.T) {
+// No provider knows a leader, and the one that takes the read stalls.
+func TestGatewayLeavesAStalledLeaderlessProvider(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		c.cutPower(4)
 		c.net.sever(link{5, 6}, link{6, 5})
@@ -79,7 +79,7 @@ func TestGatewayLeavesAStalledLeaderlessHolder(t *testing.T) {
 		stall := time.Now().Add(gate.election())
 		c.setInterfere(func(k call) interference {
 			switch {
-			case k.from != 1 || !strings.HasPrefix(k.name, "Holder"):
+			case k.from != 1 || !strings.HasPrefix(k.name, "Provider"):
 			case time.Now().Before(stall):
 				return interference{refuse: k.to != 5}
 			case k.to == 5:

@@ -44,10 +44,10 @@ func (c *cluster) lead(id, node uint64) {
 	})
 }
 
-// onlyThrough lets the gateway's calls for shard B reach only one holder.
-func (c *cluster) onlyThrough(holder uint64) {
+// onlyThrough lets the gateway's calls for shard B reach only one provider.
+func (c *cluster) onlyThrough(provider uint64) {
 	c.setInterfere(func(k call) interference {
-		return interference{refuse: k.from == 1 && strings.HasPrefix(k.name, "Holder") && k.to != holder}
+		return interference{refuse: k.from == 1 && strings.HasPrefix(k.name, "Provider") && k.to != provider}
 	})
 }
 
@@ -57,7 +57,7 @@ func (p *process) ranging(req *pb.RangeRequest) *later[*pb.RangeResponse] {
 
 func TestRemoteWriteWithALostResponseIsNotRepeated(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
-		c.setInterfere(func(k call) interference { return interference{forget: k.name == "HolderWrite"} })
+		c.setInterfere(func(k call) interference { return interference{forget: k.name == "ProviderWrite"} })
 		if _, err := gate.putting(c.ctx, "b/x", "1").wait(); !errors.Is(err, raft.ErrTimeout) {
 			c.tb.Errorf("put: %v, want an unknown outcome", err)
 		}
@@ -78,7 +78,7 @@ func TestGatewayWithoutALinkToTheLeaderUsesAFollower(t *testing.T) {
 }
 
 // A stalled node sends no error. A keepalive must not wait for it until the request timeout.
-func TestGatewayLeavesAStalledHolder(t *testing.T) {
+func TestGatewayLeavesAStalledProvider(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		gate.put(c.tb, "b/x", "1")
 		c.setInterfere(func(k call) interference {
@@ -95,7 +95,7 @@ func TestGatewayLeavesAStalledHolder(t *testing.T) {
 	})
 }
 
-func TestLaggingHolderDoesNotHideOwnWrite(t *testing.T) {
+func TestLaggingProviderDoesNotHideOwnWrite(t *testing.T) {
 	reads := map[string]*pb.RangeRequest{
 		"one shard":  {Key: []byte("b/x"), Serializable: true},
 		"two shards": {Key: []byte("a"), RangeEnd: []byte("c"), Serializable: true, MinModRevision: 1},
@@ -106,7 +106,7 @@ func TestLaggingHolderDoesNotHideOwnWrite(t *testing.T) {
 				catchUp := c.lag(shardB, 6)
 				gate.put(c.tb, "b/x", "1")
 				c.onlyThrough(6)
-				read := blocks(c.tb, "a read through a lagging holder", gate.ranging(req))
+				read := blocks(c.tb, "a read through a lagging provider", gate.ranging(req))
 				catchUp()
 				if kvs := must(c.tb, read).Kvs; len(kvs) == 0 || string(kvs[len(kvs)-1].Key) != "b/x" {
 					c.tb.Errorf("read %v", kvs)
@@ -116,7 +116,7 @@ func TestLaggingHolderDoesNotHideOwnWrite(t *testing.T) {
 	}
 }
 
-// The transaction's keys are locked through one holder and read through another, which lags.
+// The transaction's keys are locked through one provider and read through another, which lags.
 func TestCompareOnARemoteShardSeesTheLockedValue(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
 		catchUp := c.lag(shardB, 6)
@@ -126,10 +126,10 @@ func TestCompareOnARemoteShardSeesTheLockedValue(t *testing.T) {
 			if k.from != 1 || k.shard != shardB {
 				return interference{}
 			}
-			if k.name == "HolderWrite" && !prepared.Swap(true) {
+			if k.name == "ProviderWrite" && !prepared.Swap(true) {
 				return interference{}
 			}
-			return interference{refuse: prepared.Load() && k.name == "HolderQuery" && k.to != 6}
+			return interference{refuse: prepared.Load() && k.name == "ProviderQuery" && k.to != 6}
 		})
 		txn := gate.txn(c.ctx, putBoth("1", absent("b/x")))
 		time.Sleep(200 * time.Millisecond)
@@ -151,7 +151,7 @@ func TestResponseIsFetchedBeforeTheDecision(t *testing.T) {
 		c.setInterfere(func(k call) interference {
 			v := gate.shards()[shardA].Store().View()
 			defer v.Close()
-			return interference{refuse: k.name == "HolderQuery" && v.Len() > 0}
+			return interference{refuse: k.name == "ProviderQuery" && v.Len() > 0}
 		})
 		deleted := must(c.tb, gate.txn(c.ctx, req)).Responses[1].GetResponseDeleteRange()
 		if len(deleted.PrevKvs) != 1 || string(deleted.PrevKvs[0].Value) != "old" {
@@ -184,17 +184,17 @@ func TestWatchOfARemoteShardMissesNothing(t *testing.T) {
 		"a frame is lost": func(c *cluster) {
 			until := time.Now().Add(50 * time.Millisecond)
 			c.setInterfere(func(k call) interference {
-				return interference{forget: k.name == "HolderQuery" && time.Now().Before(until)}
+				return interference{forget: k.name == "ProviderQuery" && time.Now().Before(until)}
 			})
 		},
-		"the holder dies": func(c *cluster) { c.cutPower(4) },
-		"the holder is cut off from its group": func(c *cluster) {
+		"the provider dies": func(c *cluster) { c.cutPower(4) },
+		"the provider is cut off from its group": func(c *cluster) {
 			c.net.sever(link{4, 5}, link{5, 4}, link{4, 6}, link{6, 4})
 			c.eventually("another node leads", func() bool { return c.leads(shardB) != nil && c.leads(shardB).node.id != 4 })
 		},
-		"the holder's replica moves away":  func(c *cluster) { c.moveReplica(shardB, 4, 2) },
-		"the replica comes to the gateway": func(c *cluster) { c.moveReplica(shardB, 4, 1) },
-		"the shard is split":               func(c *cluster) { c.at(4).splitting("b/m").commits() },
+		"the provider's replica moves away": func(c *cluster) { c.moveReplica(shardB, 4, 2) },
+		"the replica comes to the gateway":  func(c *cluster) { c.moveReplica(shardB, 4, 1) },
+		"the shard is split":                func(c *cluster) { c.at(4).splitting("b/m").commits() },
 	}
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
@@ -302,7 +302,7 @@ func TestWatchWaitsForUnreachableShardsConcurrently(t *testing.T) {
 	}, func(c *cluster) {
 		gate := c.at(1)
 		c.setInterfere(func(k call) interference {
-			return interference{refuse: k.from == 1 && strings.HasPrefix(k.name, "Holder")}
+			return interference{refuse: k.from == 1 && strings.HasPrefix(k.name, "Provider")}
 		})
 		g := gate.router.NewWatchGroup()
 		defer g.Close()

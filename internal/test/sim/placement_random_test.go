@@ -92,8 +92,8 @@ func (w *workload) disturbPlacement(rnd *rand.Rand) {
 	r := ranges[rnd.IntN(len(ranges))]
 	switch n := rnd.IntN(10); {
 	case n < 4:
-		holders := state.StoringNodes(r.Shard)
-		_ = p.member.Placing.Move(ctx, r.Shard, holders[rnd.IntN(len(holders))], node, func() {})
+		storing := state.StoringNodes(r.Shard)
+		_ = p.member.Placing.Move(ctx, r.Shard, storing[rnd.IntN(len(storing))], node, func() {})
 	case n < 6:
 		_ = p.member.Placing.Drain(ctx, node, !state.Nodes[node].Draining)
 	case n < 7:

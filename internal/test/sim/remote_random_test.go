@@ -16,7 +16,7 @@ func TestRandomRemoteShards(t *testing.T) {
 		splits []string
 		hides  func(node, shardID uint64) bool
 	}{
-		{"one holder per shard", fourShards, hideOnTwo},
+		{"one provider per shard", fourShards, hideOnTwo},
 		{"a gateway without replicas", fourShards, hideAllOnFirst},
 		{"one shard", nil, hideAllOnFirst},
 	}

@@ -115,7 +115,7 @@ func TestSerializableReadsWithoutAQuorum(t *testing.T) {
 	}{
 		"isolated": {isolate, nil}, "one shard": {one, nil}, "system shard": {oracle, nil},
 		"remote": {all, hideOnTwo}, "one remote shard": {one, hideAllOnFirst}, "remote, system shard": {oracle, hideOnTwo},
-		"lost holder": {func(c *cluster) { all(c); c.net.sever(c.linksOf(2)...) }, hideAllOnFirst},
+		"lost provider": {func(c *cluster) { all(c); c.net.sever(c.linksOf(2)...) }, hideAllOnFirst},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for round := range uint64(testenv.Sized(2, 40)) {

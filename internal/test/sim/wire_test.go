@@ -105,10 +105,10 @@ const askMethod, missedMethod, reportMethod, placementMethod, diskMethod, fitnes
 // promises is about several shards, and waits about none.
 const promises, waits = 40, 41
 
-// holderMethod wraps a call from a node without a replica. Tests know it as "Holder" and the wrapped name.
-const holderMethod = 48
+// providerMethod wraps a call from a node without a replica. Tests know it as "Provider" and the wrapped name.
+const providerMethod = 48
 
-// meteredMethod is holderMethod with a length-prefixed field before the wrapped call.
+// meteredMethod is providerMethod with a length-prefixed field before the wrapped call.
 const meteredMethod = 90
 
 // open is about a transaction, which the node coordinates.
@@ -121,12 +121,12 @@ func describe(request []byte) (call, error) {
 	}
 	name := methodNames[request[0]]
 	shardID, n := binary.Uvarint(request[1:])
-	if request[0] == holderMethod {
-		name = "Holder" + methodNames[request[1+n]]
+	if request[0] == providerMethod {
+		name = "Provider" + methodNames[request[1+n]]
 	}
 	if request[0] == meteredMethod {
 		terms, m := binary.Uvarint(request[1+n:])
-		name = "Holder" + methodNames[request[1+n+m+int(terms)]]
+		name = "Provider" + methodNames[request[1+n+m+int(terms)]]
 	}
 	count := 0
 	switch {

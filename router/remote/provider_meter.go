@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // unreservedBytes is the room that a gateway offers without a reservation, so that most calls take one round trip.
@@ -19,8 +19,8 @@ type meteredEnvelope struct {
 	meter *budget.Meter
 }
 
-// metered returns a holder whose calls are charged to the meter of ctx, if there is one.
-func (h *remoteHolder) metered(ctx context.Context) *remoteHolder {
+// metered returns a provider whose calls are charged to the meter of ctx, if there is one.
+func (h *remoteProvider) metered(ctx context.Context) *remoteProvider {
 	m := budget.MeterOf(ctx)
 	e, ok := h.mesh.(*envelope)
 	if m == nil || !ok {
@@ -61,7 +61,7 @@ func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) 
 }
 
 // cutTerms returns the context and the meter of a call of methodMetered.
-func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context, *budget.Meter) {
+func (s *ProviderServer) cutTerms(ctx context.Context, r *reader) (context.Context, *budget.Meter) {
 	terms := reader{rest: r.bytes()}
 	m := s.budgets.PeerMeter(terms.varint())
 	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
@@ -74,7 +74,7 @@ func (s *HolderServer) cutTerms(ctx context.Context, r *reader) (context.Context
 
 // listsLeases reports whether a query serves a list of leases or of their keys. The permission check of one lease has
 // a set of exceptions. It stays unmetered, because renewals need it.
-func listsLeases(q *holder.Query) bool {
+func listsLeases(q *provider.Query) bool {
 	attached := q.GetLeaseKeys()
 	return q.GetAllLeases() || attached != nil && (attached.GetLease() == 0 || attached.GetExcept() == nil)
 }

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
-// shortOnce is a holder that asks for room for size bytes, and then succeeds.
+// shortOnce is a provider that asks for room for size bytes, and then succeeds.
 type shortOnce struct {
 	Mesh
 
@@ -25,7 +25,7 @@ func (s *shortOnce) Call(context.Context, uint64, []byte) ([]byte, error) {
 	if !s.asked {
 		body, s.asked = failedAnswer(budget.ErrShort), true
 	}
-	head := binary.AppendUvarint(appendStatus([]byte{codeOK}, holder.Status{}), 0)
+	head := binary.AppendUvarint(appendStatus([]byte{codeOK}, provider.Status{}), 0)
 	return append(binary.AppendVarint(head, s.size), body...), nil
 }
 
@@ -34,7 +34,7 @@ func TestLargestResponseFromTwoShards(t *testing.T) {
 	defer m.Release()
 	err := m.Run(t.Context(), func() error {
 		for range 2 {
-			e := meteredEnvelope{&envelope{mesh: &shortOnce{size: m.Most() / 2}, note: func(*holder.Status) {}}, &m}
+			e := meteredEnvelope{&envelope{mesh: &shortOnce{size: m.Most() / 2}, note: func(*provider.Status) {}}, &m}
 			if _, err := e.Call(t.Context(), 1, []byte{methodQuery}); err != nil {
 				return err
 			}
@@ -55,7 +55,7 @@ func TestDeadGatewayFreesItsResponse(t *testing.T) {
 		if err := m.Charge(t.Context(), size); err != nil {
 			t.Fatal(err)
 		}
-		NewHolderServer(nil, budgets).divide(t.Context(), make([]byte, size), &m)
+		NewProviderServer(nil, budgets).divide(t.Context(), make([]byte, size), &m)
 		ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)
 		defer cancel()
 		if _, err := budgets.PeerResponses.Acquire(ctx, size); err != nil {
@@ -64,7 +64,7 @@ func TestDeadGatewayFreesItsResponse(t *testing.T) {
 	})
 }
 
-// termsOnly is a mesh whose holder only reads the terms of a call.
+// termsOnly is a mesh whose provider only reads the terms of a call.
 type termsOnly struct {
 	Mesh
 
@@ -74,12 +74,12 @@ type termsOnly struct {
 func (h *termsOnly) Call(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
 	r := reader{rest: request[1:]}
 	r.uvarint()
-	served, _ := NewHolderServer(nil, new(budget.Set)).cutTerms(context.Background(), &r)
+	served, _ := NewProviderServer(nil, new(budget.Set)).cutTerms(context.Background(), &r)
 	h.urgent = budget.Urgent(served)
 	return nil, errors.Join(errMalformed, ctx.Err())
 }
 
-func TestOnlyLockReadsAreUrgentAtTheHolder(t *testing.T) {
+func TestOnlyLockReadsAreUrgentAtTheProvider(t *testing.T) {
 	budgets, urgent := budget.NewSet(budget.Limits{}), budget.WithUrgent(t.Context())
 	arrivesUrgent := func(ctx context.Context, m budget.Meter) bool {
 		h := new(termsOnly)

@@ -7,23 +7,23 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 	watchfeed "github.com/latchkey-db/latchkey/router/feed"
-	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/router/layout"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Holding serves this node's replicas to gateways that have none. It checks no permissions.
-type Holding struct {
+// Providing serves this node's replicas to gateways that have none. It checks no permissions.
+type Providing struct {
 	r     *Router
-	feeds holder.Sessions[source]
-	pins  holder.Sessions[*pinnedView]
+	feeds provider.Sessions[source]
+	pins  provider.Sessions[*pinnedView]
 }
 
-// Holding returns the service through which gateways on other nodes use this node's replicas.
-func (r *Router) Holding() *Holding { return &r.holding }
+// Providing returns the service through which gateways on other nodes use this node's replicas.
+func (r *Router) Providing() *Providing { return &r.providing }
 
-func (h *Holding) close() {
+func (h *Providing) close() {
 	h.feeds.Close()
 	h.pins.Close()
 }
@@ -35,7 +35,7 @@ type servingReplica struct {
 }
 
 // replica returns the serving replica of a shard. After an error the call has certainly had no effect.
-func (h *Holding) replica(shardID uint64) (servingReplica, error) {
+func (h *Providing) replica(shardID uint64) (servingReplica, error) {
 	rt := h.r.routes().direct
 	d := rt.replicaOf(shardID)
 	switch {
@@ -48,17 +48,17 @@ func (h *Holding) replica(shardID uint64) (servingReplica, error) {
 }
 
 // Status describes the local replica of a shard. Call it after serving a request, so that the status reflects that request.
-func (h *Holding) Status(shardID uint64) holder.Status {
+func (h *Providing) Status(shardID uint64) provider.Status {
 	at, err := h.replica(shardID)
 	if err != nil {
-		return holder.Status{}
+		return provider.Status{}
 	}
 	return at.status()
 }
 
-func (h servingReplica) status() holder.Status {
+func (h servingReplica) status() provider.Status {
 	known := h.d.Leader()
-	s := holder.Status{
+	s := provider.Status{
 		Serves: true, Leader: h.d.leaderNode(), Term: known.Term, Slow: h.layout.Bypassed[h.d.ShardID()] == layout.SlowDisk,
 		Applied: h.d.Applied(), Revision: h.d.Rev(), Resolved: h.d.Resolved(), AuthEpoch: h.d.AuthBarrier().Epoch,
 	}
@@ -69,18 +69,18 @@ func (h servingReplica) status() holder.Status {
 }
 
 // CallLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
-// the gateway can try another holder. The status is that of the replica that served the call.
-func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(context.Context, leader.Leader) error) (holder.Status, error) {
+// the gateway can try another provider. The status is that of the replica that served the call.
+func (h *Providing) CallLeader(ctx context.Context, shardID uint64, fn func(context.Context, leader.Leader) error) (provider.Status, error) {
 	at, err := h.replica(shardID)
 	if err != nil {
-		return holder.Status{}, err
+		return provider.Status{}, err
 	}
 	ctx, cancel := h.r.bounded(ctx)
 	defer cancel()
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, holderLeader{to: l, at: at})
+			err = fn(ctx, providerLeader{to: l, at: at})
 		}
 	}
 	return at.status(), err
@@ -89,20 +89,20 @@ func (h *Holding) CallLeader(ctx context.Context, shardID uint64, fn func(contex
 var errBadQuery = errors.New("unsupported query; the gateway may run a newer version")
 
 // Query serves a query about a shard. The status is that of the replica that served it.
-func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*holder.Answer, holder.Status, error) {
+func (h *Providing) Query(ctx context.Context, shardID uint64, q *provider.Query) (*provider.Answer, provider.Status, error) {
 	if v := q.GetView(); v.GetPin() != 0 {
 		a, err := h.readPinned(ctx, v)
 		return a, h.Status(shardID), err
 	}
 	at, err := h.replica(shardID)
 	if err != nil {
-		return nil, holder.Status{}, err
+		return nil, provider.Status{}, err
 	}
 	if q.GetQuery() == nil {
-		return &holder.Answer{}, at.status(), nil
+		return &provider.Answer{}, at.status(), nil
 	}
 	raiseTo(&h.r.shown, q.GetShown())
-	var a *holder.Answer
+	var a *provider.Answer
 	if err = at.reachFor(ctx, q); err == nil {
 		for again := true; again; again = errors.Is(err, mvcc.ErrReplaced) && ctx.Err() == nil {
 			a, err = at.answer(ctx, q)
@@ -116,8 +116,8 @@ func (h *Holding) Query(ctx context.Context, shardID uint64, q *holder.Query) (*
 
 // reachFor waits until the replica has applied a query's index. If the shard is down, a serializable read proceeds
 // without it, and so does a read of keys at a revision, which openAt checks.
-func (h servingReplica) reachFor(ctx context.Context, q *holder.Query) error {
-	serializable := q.GetRead() != nil && q.GetRead().GetFreshness() == holder.Read_FRESHNESS_SERIALIZABLE
+func (h servingReplica) reachFor(ctx context.Context, q *provider.Query) error {
+	serializable := q.GetRead() != nil && q.GetRead().GetFreshness() == provider.Read_FRESHNESS_SERIALIZABLE
 	atRevision := q.GetView() != nil && !q.GetView().GetLocked() && q.GetView().GetHash() == nil
 	if h.d.Applied() >= q.GetApplied() || !serializable && !atRevision {
 		return h.reach(ctx, q.GetApplied())
@@ -136,30 +136,30 @@ func (h servingReplica) reach(ctx context.Context, index uint64) error {
 	return h.d.AwaitApplied(ctx, index)
 }
 
-func (h servingReplica) answer(ctx context.Context, q *holder.Query) (a *holder.Answer, err error) {
-	a = new(holder.Answer)
+func (h servingReplica) answer(ctx context.Context, q *provider.Query) (a *provider.Answer, err error) {
+	a = new(provider.Answer)
 	scope := decodeScope(q.GetScope())
 	switch q := q.GetQuery().(type) {
-	case *holder.Query_Read:
+	case *provider.Query_Read:
 		return h.read(ctx, q.Read, scope)
-	case *holder.Query_View:
+	case *provider.Query_View:
 		return h.view(ctx, q.View)
-	case *holder.Query_ScopedBarrier:
+	case *provider.Query_ScopedBarrier:
 		return h.scopedBarrier(ctx, scope)
-	case *holder.Query_Lease:
+	case *provider.Query_Lease:
 		return h.lease(ctx, q.Lease, scope)
-	case *holder.Query_AllLeases:
+	case *provider.Query_AllLeases:
 		return h.allLeases(ctx)
-	case *holder.Query_LeaseKeys:
+	case *provider.Query_LeaseKeys:
 		return h.leaseKeys(ctx, q.LeaseKeys)
-	case *holder.Query_Changes:
+	case *provider.Query_Changes:
 		a.Revisions, err = h.d.changesAbove(ctx, q.Changes.GetAbove(), int(q.Changes.GetLimit()))
-	case *holder.Query_Swept:
+	case *provider.Query_Swept:
 		err = h.awaitPhysicalCompaction(ctx, h.d, q.Swept)
 		a.RetainedBytes, a.CurrentBytes = h.d.sizes()
-	case *holder.Query_FeedChange:
+	case *provider.Query_FeedChange:
 		a.Session, err = h.changeFeed(q.FeedChange)
-	case *holder.Query_FeedPoll:
+	case *provider.Query_FeedPoll:
 		a.Frame, err = h.pollFeed(ctx, q.FeedPoll)
 	default:
 		err = errBadQuery
@@ -168,19 +168,19 @@ func (h servingReplica) answer(ctx context.Context, q *holder.Query) (a *holder.
 }
 
 // errNoSession is returned for a feed or a pinned view that has timed out or was lost in a restart.
-var errNoSession = errors.New("the holder of the shard has restarted or closed the session")
+var errNoSession = errors.New("the provider of the shard has restarted or closed the session")
 
-// source is the holder's end of a feed. It records the watched replica, because a shard that leaves this node and returns
+// source is the provider's end of a feed. It records the watched replica, because a shard that leaves this node and returns
 // gets a new one.
 type source struct {
 	*watchfeed.Source
 	d *localShard
 }
 
-func (h servingReplica) changeFeed(c *holder.FeedChange) (id uint64, err error) {
+func (h servingReplica) changeFeed(c *provider.FeedChange) (id uint64, err error) {
 	id = c.GetFeed()
 	if id == 0 {
-		id = h.holding.feeds.Add(source{watchfeed.NewSource(h.d.Store, h.delivery, &h.history, h.d.want), h.d}, h.timeout)
+		id = h.providing.feeds.Add(source{watchfeed.NewSource(h.d.Store, h.delivery, &h.history, h.d.want), h.d}, h.timeout)
 	}
 	return id, h.useFeed(id, func(s source) error {
 		s.Change(c)
@@ -188,7 +188,7 @@ func (h servingReplica) changeFeed(c *holder.FeedChange) (id uint64, err error) 
 	})
 }
 
-func (h servingReplica) pollFeed(ctx context.Context, id uint64) (frame *holder.Frame, err error) {
+func (h servingReplica) pollFeed(ctx context.Context, id uint64) (frame *provider.Frame, err error) {
 	err = h.useFeed(id, func(s source) error {
 		frame, err = s.Next(ctx, h.election)
 		return err
@@ -197,7 +197,7 @@ func (h servingReplica) pollFeed(ctx context.Context, id uint64) (frame *holder.
 }
 
 func (h servingReplica) useFeed(id uint64, use func(source) error) error {
-	s, release, ok := h.holding.feeds.Use(id)
+	s, release, ok := h.providing.feeds.Use(id)
 	if !ok {
 		return errNoSession
 	}

@@ -1,4 +1,4 @@
-package holder
+package provider
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 
 const election = time.Second
 
-// nodes are three holders whose statuses a test sets. A node without one never responds.
+// nodes are three providers whose statuses a test sets. A node without one never responds.
 type nodes struct {
 	*Locator
 	t        *testing.T

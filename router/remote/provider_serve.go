@@ -12,8 +12,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
-	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -30,24 +30,24 @@ const (
 	dropTimeout = 250 * time.Millisecond
 )
 
-// HolderServer answers the calls of Holders.
-type HolderServer struct {
+// ProviderServer answers the calls of Providers.
+type ProviderServer struct {
 	// methods points to the table of methods. A direct reference would be an initialization cycle.
 	methods      *[256]method
-	holding      *router.Holding
+	providing    *router.Providing
 	budgets      *budget.Set
-	pending      holder.Sessions[pendingAnswer]
+	pending      provider.Sessions[pendingAnswer]
 	pendingBytes atomic.Int64
 }
 
-// NewHolderServer returns a server for a node's replicas.
-func NewHolderServer(holding *router.Holding, budgets *budget.Set) *HolderServer {
-	return &HolderServer{methods: &methods, holding: holding, budgets: budgets}
+// NewProviderServer returns a server for a node's replicas.
+func NewProviderServer(providing *router.Providing, budgets *budget.Set) *ProviderServer {
+	return &ProviderServer{methods: &methods, providing: providing, budgets: budgets}
 }
 
 // pendingAnswer is a response whose pieces have yet to be fetched.
 type pendingAnswer struct {
-	s     *HolderServer
+	s     *ProviderServer
 	body  []byte
 	meter *budget.Meter
 }
@@ -58,13 +58,15 @@ func (p pendingAnswer) Close() {
 	p.meter.Release()
 }
 
-// holderMethod returns the row of a method that Server.Holder serves.
-func holderMethod(number byte) method {
-	return method{node: func(s *Server, ctx context.Context, r *reader) ([]byte, error) { return s.Holder.serve(ctx, number, r) }}
+// providerMethod returns the row of a method that Server.Provider serves.
+func providerMethod(number byte) method {
+	return method{node: func(s *Server, ctx context.Context, r *reader) ([]byte, error) {
+		return s.Provider.serve(ctx, number, r)
+	}}
 }
 
-// serve answers methodHolder, methodMetered and methodPiece. Its error says that the wrapped call was not carried out.
-func (s *HolderServer) serve(ctx context.Context, method byte, r *reader) ([]byte, error) {
+// serve answers methodProvider, methodMetered and methodPiece. Its error says that the wrapped call was not carried out.
+func (s *ProviderServer) serve(ctx context.Context, method byte, r *reader) ([]byte, error) {
 	shardID := r.uvarint()
 	var m *budget.Meter
 	switch {
@@ -83,7 +85,7 @@ func (s *HolderServer) serve(ctx context.Context, method byte, r *reader) ([]byt
 		return nil, errMalformed
 	}
 	var body []byte
-	var status holder.Status
+	var status provider.Status
 	err := m.Run(ctx, func() (err error) {
 		body, status, err = s.carryOut(ctx, shardID, r.rest[0], new(wrapped))
 		return err
@@ -101,7 +103,7 @@ func (s *HolderServer) serve(ctx context.Context, method byte, r *reader) ([]byt
 }
 
 // divide returns the ID of a response's remaining pieces or 0, and its first piece. It takes over m, which may be nil.
-func (s *HolderServer) divide(ctx context.Context, body []byte, m *budget.Meter) (pieces uint64, first []byte) {
+func (s *ProviderServer) divide(ctx context.Context, body []byte, m *budget.Meter) (pieces uint64, first []byte) {
 	size := int64(len(body))
 	if size <= pieceBytes {
 		m.Release()
@@ -120,13 +122,13 @@ func (s *HolderServer) divide(ctx context.Context, body []byte, m *budget.Meter)
 	return s.pending.Add(p, idle), body[:1]
 }
 
-func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte, r *reader) (body []byte, status holder.Status, err error) {
+func (s *ProviderServer) carryOut(ctx context.Context, shardID uint64, method byte, r *reader) (body []byte, status provider.Status, err error) {
 	if method == methodQuery {
-		q := new(holder.Query)
+		q := new(provider.Query)
 		if err := proto.Unmarshal(r.rest, q); err != nil {
-			return nil, s.holding.Status(shardID), fmt.Errorf("%w: %w", errMalformed, err)
+			return nil, s.providing.Status(shardID), fmt.Errorf("%w: %w", errMalformed, err)
 		}
-		a, status, err := s.holding.Query(ctx, shardID, q)
+		a, status, err := s.providing.Query(ctx, shardID, q)
 		if err == nil {
 			body, err = proto.MarshalOptions{}.MarshalAppend([]byte{codeOK}, a)
 		}
@@ -134,9 +136,9 @@ func (s *HolderServer) carryOut(ctx context.Context, shardID uint64, method byte
 	}
 	call := s.methods[method].wrapped
 	if call == nil {
-		return nil, s.holding.Status(shardID), unknownMethod(method)
+		return nil, s.providing.Status(shardID), unknownMethod(method)
 	}
-	status, err = s.holding.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error {
+	status, err = s.providing.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error {
 		run := call(l, r)
 		if err := r.done(); err != nil {
 			return err
@@ -163,7 +165,7 @@ func serveWrite(l leader.Leader, r *reader) action {
 }
 
 // piece returns whether more pieces follow, and the one at an offset.
-func (s *HolderServer) piece(r *reader) ([]byte, error) {
+func (s *ProviderServer) piece(r *reader) ([]byte, error) {
 	id, offset := r.uvarint(), r.uvarint()
 	p, release, ok := s.pending.Use(id)
 	if !ok {

@@ -9,11 +9,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router/holder"
+	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // view serves a gateway's query at a given revision (remoteView.query): it reads a range, computes a hash or pins a view.
-func (h servingReplica) view(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+func (h servingReplica) view(ctx context.Context, q *provider.View) (*provider.Answer, error) {
 	req, err := rangeOf(q)
 	if err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func (h servingReplica) view(ctx context.Context, q *holder.View) (*holder.Answe
 	v.Forget(q.GetCompacted())
 	if q.GetOpenPin() {
 		pinned := &pinnedView{view: v, release: h.d.Retain(), reading: make(chan struct{}, 1)}
-		return &holder.Answer{Session: h.holding.pins.Add(pinned, pinIdleTimeouts*h.timeout)}, nil
+		return &provider.Answer{Session: h.providing.pins.Add(pinned, pinIdleTimeouts*h.timeout)}, nil
 	}
 	defer v.Close()
 	if len(q.GetChildrenOf()) > 0 {
@@ -40,14 +40,14 @@ func (h servingReplica) view(ctx context.Context, q *holder.View) (*holder.Answe
 	}
 	if q.GetHash() != nil {
 		hashed, err := hashOf(ctx, v, q.GetHash())
-		return &holder.Answer{Hashed: hashed}, err
+		return &provider.Answer{Hashed: hashed}, err
 	}
 	return answerRange(ctx, v, req, int(q.GetChunkBytes()))
 }
 
 // rangeOf returns a query's range request, or nil.
-func rangeOf(q *holder.View) (*pb.RangeRequest, error) {
-	op, ok := q.GetOperation().(*holder.View_RangeRequest)
+func rangeOf(q *provider.View) (*pb.RangeRequest, error) {
+	op, ok := q.GetOperation().(*provider.View_RangeRequest)
 	if !ok {
 		return nil, nil
 	}
@@ -56,8 +56,8 @@ func rangeOf(q *holder.View) (*pb.RangeRequest, error) {
 }
 
 // openAt opens a view of the replica at the query's revision. It first lets the replica catch up, because the gateway
-// may have obtained the revision from another holder.
-func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys.Span) (shardView, error) {
+// may have obtained the revision from another provider.
+func (h servingReplica) openAt(ctx context.Context, q *provider.View, spans []keys.Span) (shardView, error) {
 	rev := q.GetRevision()
 	if q.GetLocked() {
 		v := h.d.View()
@@ -68,7 +68,7 @@ func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys
 	if ordered := h.d.Descriptor().Ordered; ordered && h.d.Resolved() < rev {
 		down, err := h.d.unlessDown(ctx, func(ctx context.Context) error { return h.closeRevision(ctx, h.d, rev, nil) })
 		if down {
-			err = raft.ErrNotLeader // another holder may have resolved rev
+			err = raft.ErrNotLeader // another provider may have resolved rev
 		}
 		if err != nil {
 			return nil, err
@@ -88,8 +88,8 @@ func (h servingReplica) openAt(ctx context.Context, q *holder.View, spans []keys
 var errEnough = errors.New("the answer is full")
 
 // answerRange returns the whole response to a range request if chunkBytes is 0, and otherwise its first chunks.
-func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBytes int) (*holder.Answer, error) {
-	a := new(holder.Answer)
+func answerRange(ctx context.Context, v shardView, req *pb.RangeRequest, chunkBytes int) (*provider.Answer, error) {
+	a := new(provider.Answer)
 	switch {
 	case req == nil:
 		return nil, errBadQuery
@@ -132,7 +132,7 @@ func (p *pinnedView) Close() {
 }
 
 // readPinned serves a pinned view, also after its replica has stopped serving.
-func (h *Holding) readPinned(ctx context.Context, q *holder.View) (*holder.Answer, error) {
+func (h *Providing) readPinned(ctx context.Context, q *provider.View) (*provider.Answer, error) {
 	p, release, ok := h.pins.Use(q.GetPin())
 	if !ok {
 		return nil, errNoSession
@@ -143,7 +143,7 @@ func (h *Holding) readPinned(ctx context.Context, q *holder.View) (*holder.Answe
 	}
 	req, err := rangeOf(q)
 	if req == nil || err != nil {
-		return &holder.Answer{}, err
+		return &provider.Answer{}, err
 	}
 	select {
 	case p.reading <- struct{}{}:

@@ -1,4 +1,4 @@
-package holder
+package provider
 
 import (
 	"context"
@@ -8,11 +8,11 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-// Status is what a holder reports with every response, also with an error.
+// Status is what a provider reports with every response, also with an error.
 type Status struct {
 	// Serves is false if the node has no replica that it may serve from. The other fields are then zero.
 	Serves bool
-	// Leader is the node that leads the shard in Term, or 0 if the holder knows none.
+	// Leader is the node that leads the shard in Term, or 0 if the provider knows none.
 	Leader, Term uint64
 	// Applied is the replica's log index after the call.
 	Applied uint64
@@ -24,7 +24,7 @@ type Status struct {
 	Slow bool
 }
 
-// Target is a holder to send calls to.
+// Target is a provider to send calls to.
 type Target struct {
 	Node uint64
 	// Over ends when the node is unresponsive or another has taken its place. Idempotent calls should then
@@ -48,24 +48,24 @@ type LocatorConfig struct {
 // up to a tenth of an election timeout.
 const firstProbeGap = 2 * time.Millisecond
 
-// Locator chooses the holder to which a gateway sends its calls: the leader if it can, and otherwise a
-// follower, which forwards. Any holder is correct, so a wrong choice costs only time. A Locator sends
+// Locator chooses the provider to which a gateway sends its calls: the leader if it can, and otherwise a
+// follower, which forwards. Any provider is correct, so a wrong choice costs only time. A Locator sends
 // nothing while nobody uses the shard. It is safe for concurrent use.
 type Locator struct {
 	c LocatorConfig
 
 	// mu protects the fields below.
 	mu sync.Mutex
-	// target is the chosen holder, and retire ends its context. heard is when it last named a leader, or
+	// target is the chosen provider, and retire ends its context. heard is when it last named a leader, or
 	// zero if it has been unable to since.
 	target Target
 	retire context.CancelFunc
 	heard  time.Time
 	// slow is the target's last Status.Slow.
 	slow bool
-	// leader leads in term, the highest in which a holder has named one.
+	// leader leads in term, the highest in which a provider has named one.
 	leader, term uint64
-	// standby is a holder that knows no leader, or the zero value. standbys also keeps the former standbys
+	// standby is a provider that knows no leader, or the zero value. standbys also keeps the former standbys
 	// until they are lost, so that Lost can cancel the calls that are still in flight to them.
 	standby  Target
 	standbys map[uint64]standby
@@ -82,7 +82,7 @@ type Locator struct {
 	watching bool
 }
 
-// standby is a holder that knows no leader. retire ends its context.
+// standby is a provider that knows no leader. retire ends its context.
 type standby struct {
 	Target
 	retire context.CancelFunc
@@ -90,7 +90,7 @@ type standby struct {
 	resolved int64
 }
 
-// NewLocator returns a locator that knows no holder yet.
+// NewLocator returns a locator that knows no provider yet.
 func NewLocator(c LocatorConfig) *Locator {
 	return &Locator{
 		c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool), standbys: make(map[uint64]standby),
@@ -104,7 +104,7 @@ func (l *Locator) usableLocked() bool {
 	return !l.heard.IsZero() && time.Since(l.heard) < 2*l.c.Election
 }
 
-// Target returns the chosen holder and the shard's leader, without waiting. ok is false if there is none.
+// Target returns the chosen provider and the shard's leader, without waiting. ok is false if there is none.
 func (l *Locator) Target() (t Target, leader uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,7 +114,7 @@ func (l *Locator) Target() (t Target, leader uint64, ok bool) {
 	return l.target, l.leader, true
 }
 
-// Await returns a holder that knows a leader. With leaderless set, it settles for any holder after an
+// Await returns a provider that knows a leader. With leaderless set, it settles for any provider after an
 // election timeout, or at once if it did so within the last three. It gives up with the error of obsolete, which it
 // calls before each round of probes.
 func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() error) (Target, error) {
@@ -211,7 +211,7 @@ func (l *Locator) Note(node uint64, s Status) {
 	}
 }
 
-// prefersLocked reports whether a node is a better holder than the target. The leader is best, and a follower with a
+// prefersLocked reports whether a node is a better provider than the target. The leader is best, and a follower with a
 // slow disk is worst.
 func (l *Locator) prefersLocked(node uint64, s Status) bool {
 	return node == s.Leader || l.slow && !s.Slow && l.target.Node != s.Leader
@@ -263,7 +263,7 @@ func (l *Locator) dropLocked(node uint64) {
 	}
 }
 
-// Begin announces a call, and End its end. While calls are in flight and the target is silent, all holders
+// Begin announces a call, and End its end. While calls are in flight and the target is silent, all providers
 // are probed, because a stalled node reports no error.
 func (l *Locator) Begin() {
 	l.mu.Lock()

@@ -1,4 +1,4 @@
-package holder
+package provider
 
 import (
 	"math/rand/v2"
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Sessions holds the state that a holder keeps for gateways between their calls. A session that nobody
+// Sessions holds the state that a provider keeps for gateways between their calls. A session that nobody
 // uses for a while is closed, because its gateway may be gone. The zero value is empty and ready, and it is
 // safe for concurrent use.
 type Sessions[T interface{ Close() }] struct {
@@ -27,7 +27,7 @@ type session[T any] struct {
 	removed bool
 }
 
-// Add takes over a value and returns its ID, which is random so that a restarted holder does not reuse it.
+// Add takes over a value and returns its ID, which is random so that a restarted provider does not reuse it.
 func (s *Sessions[T]) Add(value T, idle time.Duration) (id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,9 +2,9 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        (unknown)
-// source: router/holder/holder.proto
+// source: router/provider/provider.proto
 
-package holder
+package provider
 
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
@@ -61,11 +61,11 @@ func (x Read_Freshness) String() string {
 }
 
 func (Read_Freshness) Descriptor() protoreflect.EnumDescriptor {
-	return file_router_holder_holder_proto_enumTypes[0].Descriptor()
+	return file_router_provider_provider_proto_enumTypes[0].Descriptor()
 }
 
 func (Read_Freshness) Type() protoreflect.EnumType {
-	return &file_router_holder_holder_proto_enumTypes[0]
+	return &file_router_provider_provider_proto_enumTypes[0]
 }
 
 func (x Read_Freshness) Number() protoreflect.EnumNumber {
@@ -74,10 +74,10 @@ func (x Read_Freshness) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Read_Freshness.Descriptor instead.
 func (Read_Freshness) EnumDescriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{2, 0}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{2, 0}
 }
 
-// Query asks a holder about its replica. It changes no replicated state. Fields of type bytes that are
+// Query asks a provider about its replica. It changes no replicated state. Fields of type bytes that are
 // named after one of etcd's messages hold its encoding.
 type Query struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -85,7 +85,7 @@ type Query struct {
 	Applied uint64 `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
 	// shown is the highest revision that the gateway's clients have seen.
 	Shown int64 `protobuf:"varint,2,opt,name=shown,proto3" json:"shown,omitempty"`
-	// Without a query, the holder only reports its status.
+	// Without a query, the provider only reports its status.
 	//
 	// Types that are valid to be assigned to Query:
 	//
@@ -108,7 +108,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_router_holder_holder_proto_msgTypes[0]
+	mi := &file_router_provider_provider_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -120,7 +120,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[0]
+	mi := &file_router_provider_provider_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -133,7 +133,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{0}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Query) GetApplied() uint64 {
@@ -335,7 +335,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_router_holder_holder_proto_msgTypes[1]
+	mi := &file_router_provider_provider_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -347,7 +347,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[1]
+	mi := &file_router_provider_provider_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -360,7 +360,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{1}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Scope) GetLease() int64 {
@@ -391,7 +391,7 @@ func (x *Scope) GetWritable() []byte {
 	return nil
 }
 
-// Read is a whole request whose keys lie on the shard. The holder chooses the revision.
+// Read is a whole request whose keys lie on the shard. The provider chooses the revision.
 type Read struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Freshness Read_Freshness         `protobuf:"varint,1,opt,name=freshness,proto3,enum=latchkey.internal.holder.Read_Freshness" json:"freshness,omitempty"`
@@ -409,7 +409,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_router_holder_holder_proto_msgTypes[2]
+	mi := &file_router_provider_provider_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +421,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[2]
+	mi := &file_router_provider_provider_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +434,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{2}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Read) GetFreshness() Read_Freshness {
@@ -537,7 +537,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_router_holder_holder_proto_msgTypes[3]
+	mi := &file_router_provider_provider_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -549,7 +549,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[3]
+	mi := &file_router_provider_provider_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -562,7 +562,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{3}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *View) GetRevision() int64 {
@@ -697,7 +697,7 @@ type Hash struct {
 
 func (x *Hash) Reset() {
 	*x = Hash{}
-	mi := &file_router_holder_holder_proto_msgTypes[4]
+	mi := &file_router_provider_provider_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +709,7 @@ func (x *Hash) String() string {
 func (*Hash) ProtoMessage() {}
 
 func (x *Hash) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[4]
+	mi := &file_router_provider_provider_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +722,7 @@ func (x *Hash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hash.ProtoReflect.Descriptor instead.
 func (*Hash) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{4}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Hash) GetWhole() bool {
@@ -746,7 +746,7 @@ type LeaseKeys struct {
 	Lease int64 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	// revision is 0 for the current keys.
 	Revision int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// except is an encoded keys.Set. The holder may omit the current keys in it.
+	// except is an encoded keys.Set. The provider may omit the current keys in it.
 	Except        []byte `protobuf:"bytes,3,opt,name=except,proto3" json:"except,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -754,7 +754,7 @@ type LeaseKeys struct {
 
 func (x *LeaseKeys) Reset() {
 	*x = LeaseKeys{}
-	mi := &file_router_holder_holder_proto_msgTypes[5]
+	mi := &file_router_provider_provider_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +766,7 @@ func (x *LeaseKeys) String() string {
 func (*LeaseKeys) ProtoMessage() {}
 
 func (x *LeaseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[5]
+	mi := &file_router_provider_provider_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +779,7 @@ func (x *LeaseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKeys.ProtoReflect.Descriptor instead.
 func (*LeaseKeys) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{5}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LeaseKeys) GetLease() int64 {
@@ -814,7 +814,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_router_holder_holder_proto_msgTypes[6]
+	mi := &file_router_provider_provider_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +826,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[6]
+	mi := &file_router_provider_provider_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +839,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{6}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Changes) GetAbove() int64 {
@@ -871,7 +871,7 @@ type FeedChange struct {
 
 func (x *FeedChange) Reset() {
 	*x = FeedChange{}
-	mi := &file_router_holder_holder_proto_msgTypes[7]
+	mi := &file_router_provider_provider_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +883,7 @@ func (x *FeedChange) String() string {
 func (*FeedChange) ProtoMessage() {}
 
 func (x *FeedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[7]
+	mi := &file_router_provider_provider_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +896,7 @@ func (x *FeedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FeedChange.ProtoReflect.Descriptor instead.
 func (*FeedChange) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{7}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FeedChange) GetFeed() uint64 {
@@ -940,7 +940,7 @@ type Watcher struct {
 	NoPut     bool  `protobuf:"varint,7,opt,name=no_put,json=noPut,proto3" json:"no_put,omitempty"`
 	NoDelete  bool  `protobuf:"varint,8,opt,name=no_delete,json=noDelete,proto3" json:"no_delete,omitempty"`
 	Places    bool  `protobuf:"varint,9,opt,name=places,proto3" json:"places,omitempty"`
-	// prev_value_limit allows the holder to cut previous values to this many bytes.
+	// prev_value_limit allows the provider to cut previous values to this many bytes.
 	PrevValueLimit int64 `protobuf:"varint,10,opt,name=prev_value_limit,json=prevValueLimit,proto3" json:"prev_value_limit,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -948,7 +948,7 @@ type Watcher struct {
 
 func (x *Watcher) Reset() {
 	*x = Watcher{}
-	mi := &file_router_holder_holder_proto_msgTypes[8]
+	mi := &file_router_provider_provider_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +960,7 @@ func (x *Watcher) String() string {
 func (*Watcher) ProtoMessage() {}
 
 func (x *Watcher) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[8]
+	mi := &file_router_provider_provider_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +973,7 @@ func (x *Watcher) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watcher.ProtoReflect.Descriptor instead.
 func (*Watcher) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{8}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Watcher) GetId() int64 {
@@ -1070,7 +1070,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_router_holder_holder_proto_msgTypes[9]
+	mi := &file_router_provider_provider_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1082,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[9]
+	mi := &file_router_provider_provider_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1095,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{9}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Answer) GetResponses() [][]byte {
@@ -1180,7 +1180,7 @@ type Hashed struct {
 
 func (x *Hashed) Reset() {
 	*x = Hashed{}
-	mi := &file_router_holder_holder_proto_msgTypes[10]
+	mi := &file_router_provider_provider_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1192,7 @@ func (x *Hashed) String() string {
 func (*Hashed) ProtoMessage() {}
 
 func (x *Hashed) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[10]
+	mi := &file_router_provider_provider_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1205,7 @@ func (x *Hashed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hashed.ProtoReflect.Descriptor instead.
 func (*Hashed) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{10}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Hashed) GetSum() uint32 {
@@ -1244,7 +1244,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_router_holder_holder_proto_msgTypes[11]
+	mi := &file_router_provider_provider_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1256,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[11]
+	mi := &file_router_provider_provider_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1269,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{11}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Lease) GetId() int64 {
@@ -1324,7 +1324,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_router_holder_holder_proto_msgTypes[12]
+	mi := &file_router_provider_provider_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1336,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[12]
+	mi := &file_router_provider_provider_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1349,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{12}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Frame) GetEvents() [][]byte {
@@ -1403,7 +1403,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_router_holder_holder_proto_msgTypes[13]
+	mi := &file_router_provider_provider_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1415,7 +1415,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_router_holder_holder_proto_msgTypes[13]
+	mi := &file_router_provider_provider_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1428,7 +1428,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_router_holder_holder_proto_rawDescGZIP(), []int{13}
+	return file_router_provider_provider_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Batch) GetWatcher() int64 {
@@ -1466,11 +1466,11 @@ func (x *Batch) GetCompactRevision() int64 {
 	return 0
 }
 
-var File_router_holder_holder_proto protoreflect.FileDescriptor
+var File_router_provider_provider_proto protoreflect.FileDescriptor
 
-const file_router_holder_holder_proto_rawDesc = "" +
+const file_router_provider_provider_proto_rawDesc = "" +
 	"\n" +
-	"\x1arouter/holder/holder.proto\x12\x18latchkey.internal.holder\"\xca\x04\n" +
+	"\x1erouter/provider/provider.proto\x12\x18latchkey.internal.holder\"\xca\x04\n" +
 	"\x05Query\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x14\n" +
 	"\x05shown\x18\x02 \x01(\x03R\x05shown\x124\n" +
@@ -1591,23 +1591,23 @@ const file_router_holder_holder_proto_rawDesc = "" +
 	"\x06events\x18\x02 \x03(\rR\x06events\x12\x16\n" +
 	"\x06places\x18\x03 \x03(\rR\x06places\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12)\n" +
-	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevisionB/Z-github.com/latchkey-db/latchkey/router/holderb\x06proto3"
+	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevisionB1Z/github.com/latchkey-db/latchkey/router/providerb\x06proto3"
 
 var (
-	file_router_holder_holder_proto_rawDescOnce sync.Once
-	file_router_holder_holder_proto_rawDescData []byte
+	file_router_provider_provider_proto_rawDescOnce sync.Once
+	file_router_provider_provider_proto_rawDescData []byte
 )
 
-func file_router_holder_holder_proto_rawDescGZIP() []byte {
-	file_router_holder_holder_proto_rawDescOnce.Do(func() {
-		file_router_holder_holder_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_router_holder_holder_proto_rawDesc), len(file_router_holder_holder_proto_rawDesc)))
+func file_router_provider_provider_proto_rawDescGZIP() []byte {
+	file_router_provider_provider_proto_rawDescOnce.Do(func() {
+		file_router_provider_provider_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_router_provider_provider_proto_rawDesc), len(file_router_provider_provider_proto_rawDesc)))
 	})
-	return file_router_holder_holder_proto_rawDescData
+	return file_router_provider_provider_proto_rawDescData
 }
 
-var file_router_holder_holder_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_router_holder_holder_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_router_holder_holder_proto_goTypes = []any{
+var file_router_provider_provider_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_router_provider_provider_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_router_provider_provider_proto_goTypes = []any{
 	(Read_Freshness)(0), // 0: latchkey.internal.holder.Read.Freshness
 	(*Query)(nil),       // 1: latchkey.internal.holder.Query
 	(*Scope)(nil),       // 2: latchkey.internal.holder.Scope
@@ -1625,7 +1625,7 @@ var file_router_holder_holder_proto_goTypes = []any{
 	(*Batch)(nil),       // 14: latchkey.internal.holder.Batch
 	nil,                 // 15: latchkey.internal.holder.Frame.BehindEntry
 }
-var file_router_holder_holder_proto_depIdxs = []int32{
+var file_router_provider_provider_proto_depIdxs = []int32{
 	3,  // 0: latchkey.internal.holder.Query.read:type_name -> latchkey.internal.holder.Read
 	4,  // 1: latchkey.internal.holder.Query.view:type_name -> latchkey.internal.holder.View
 	6,  // 2: latchkey.internal.holder.Query.lease_keys:type_name -> latchkey.internal.holder.LeaseKeys
@@ -1647,12 +1647,12 @@ var file_router_holder_holder_proto_depIdxs = []int32{
 	0,  // [0:14] is the sub-list for field type_name
 }
 
-func init() { file_router_holder_holder_proto_init() }
-func file_router_holder_holder_proto_init() {
-	if File_router_holder_holder_proto != nil {
+func init() { file_router_provider_provider_proto_init() }
+func file_router_provider_provider_proto_init() {
+	if File_router_provider_provider_proto != nil {
 		return
 	}
-	file_router_holder_holder_proto_msgTypes[0].OneofWrappers = []any{
+	file_router_provider_provider_proto_msgTypes[0].OneofWrappers = []any{
 		(*Query_Read)(nil),
 		(*Query_View)(nil),
 		(*Query_Lease)(nil),
@@ -1664,12 +1664,12 @@ func file_router_holder_holder_proto_init() {
 		(*Query_FeedPoll)(nil),
 		(*Query_ScopedBarrier)(nil),
 	}
-	file_router_holder_holder_proto_msgTypes[2].OneofWrappers = []any{
+	file_router_provider_provider_proto_msgTypes[2].OneofWrappers = []any{
 		(*Read_RangeRequest)(nil),
 		(*Read_QueueRequest)(nil),
 		(*Read_TxnRequest)(nil),
 	}
-	file_router_holder_holder_proto_msgTypes[3].OneofWrappers = []any{
+	file_router_provider_provider_proto_msgTypes[3].OneofWrappers = []any{
 		(*View_RangeRequest)(nil),
 		(*View_Hash)(nil),
 		(*View_OpenPin)(nil),
@@ -1679,18 +1679,18 @@ func file_router_holder_holder_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_router_holder_holder_proto_rawDesc), len(file_router_holder_holder_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_router_provider_provider_proto_rawDesc), len(file_router_provider_provider_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_router_holder_holder_proto_goTypes,
-		DependencyIndexes: file_router_holder_holder_proto_depIdxs,
-		EnumInfos:         file_router_holder_holder_proto_enumTypes,
-		MessageInfos:      file_router_holder_holder_proto_msgTypes,
+		GoTypes:           file_router_provider_provider_proto_goTypes,
+		DependencyIndexes: file_router_provider_provider_proto_depIdxs,
+		EnumInfos:         file_router_provider_provider_proto_enumTypes,
+		MessageInfos:      file_router_provider_provider_proto_msgTypes,
 	}.Build()
-	File_router_holder_holder_proto = out.File
-	file_router_holder_holder_proto_goTypes = nil
-	file_router_holder_holder_proto_depIdxs = nil
+	File_router_provider_provider_proto = out.File
+	file_router_provider_provider_proto_goTypes = nil
+	file_router_provider_provider_proto_depIdxs = nil
 }

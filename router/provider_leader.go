@@ -12,9 +12,9 @@ import (
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
-// holderLeader forwards a gateway's calls to the shard's leader. It completes read barriers on the holder's replica,
+// providerLeader forwards a gateway's calls to the shard's leader. It completes read barriers on the provider's replica,
 // because the gateway will read that one.
-type holderLeader struct {
+type providerLeader struct {
 	leader.Unbatched
 
 	to leader.Leader
@@ -23,90 +23,90 @@ type holderLeader struct {
 
 // Write forwards a write to the leader. It first estimates the write's cost from this node's replica, to reject one that
 // would take too long to apply and to reserve memory for the response (see writeReserved).
-func (l holderLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
+func (l providerLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
 	return writeReserved(ctx, l.to, l.at.d, command{precondition: g, kind: kind, request: request})
 }
 
 // Confirm returns when the replica has every acknowledged write.
-func (l holderLeader) Confirm(ctx context.Context) (index uint64, err error) {
+func (l providerLeader) Confirm(ctx context.Context) (index uint64, err error) {
 	err = l.at.confirm(ctx, l.at.d)
 	return l.at.d.Applied(), err
 }
 
 // CloseRevision closes rev for all keys, not only the requested ones, so that the gateway need not ask again for others. It asks
 // the leader even if rev is already closed, so that the gateway learns the current auth epoch barrier.
-func (l holderLeader) CloseRevision(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
+func (l providerLeader) CloseRevision(ctx context.Context, rev int64, _ []keys.Span) (index uint64, err error) {
 	err = l.at.closeAtLeader(ctx, l.at.d, rev, nil)
 	return l.at.d.Applied(), err
 }
 
-// Raise raises the shard's auth epoch barrier to at least f.Epoch, and waits until the holder's replica has applied that.
-func (l holderLeader) Raise(ctx context.Context, f shard.AuthBarrier) (index uint64, err error) {
+// Raise raises the shard's auth epoch barrier to at least f.Epoch, and waits until the provider's replica has applied that.
+func (l providerLeader) Raise(ctx context.Context, f shard.AuthBarrier) (index uint64, err error) {
 	err = raiseEpochBarrier(ctx, l.at.d, f)
 	return l.at.d.Applied(), err
 }
 
 // CommitBound is forwarded.
-func (l holderLeader) CommitBound(ctx context.Context) (index uint64, err error) {
+func (l providerLeader) CommitBound(ctx context.Context) (index uint64, err error) {
 	return l.to.CommitBound(ctx)
 }
 
 // Renew is forwarded.
-func (l holderLeader) Renew(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
+func (l providerLeader) Renew(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
 	return l.to.Renew(ctx, epoch, id)
 }
 
 // RenewAhead is forwarded.
-func (l holderLeader) RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id int64) (shard.Ahead, error) {
+func (l providerLeader) RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id int64) (shard.Ahead, error) {
 	return l.to.RenewAhead(ctx, epoch, id)
 }
 
 // TimeToLive is forwarded.
-func (l holderLeader) TimeToLive(ctx context.Context, epoch shard.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
+func (l providerLeader) TimeToLive(ctx context.Context, epoch shard.AuthEpoch, id int64, keys bool) (shard.LeaseLife, bool, error) {
 	return l.to.TimeToLive(ctx, epoch, id, keys)
 }
 
 // ReleaseLeases is forwarded.
-func (l holderLeader) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
+func (l providerLeader) ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error) {
 	return l.to.ReleaseLeases(ctx, refs)
 }
 
 // CompactTo is forwarded.
-func (l holderLeader) CompactTo(ctx context.Context, rev int64) error {
+func (l providerLeader) CompactTo(ctx context.Context, rev int64) error {
 	return l.to.CompactTo(ctx, rev)
 }
 
 // AwaitEnded is forwarded.
-func (l holderLeader) AwaitEnded(ctx context.Context, id int64) error {
+func (l providerLeader) AwaitEnded(ctx context.Context, id int64) error {
 	return l.to.AwaitEnded(ctx, id)
 }
 
 // Register is forwarded.
-func (l holderLeader) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
+func (l providerLeader) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
 	return l.to.Register(ctx, id, shardID)
 }
 
 // Drop is forwarded.
-func (l holderLeader) Drop(ctx context.Context, ended []lease.Ref) error {
+func (l providerLeader) Drop(ctx context.Context, ended []lease.Ref) error {
 	return l.to.Drop(ctx, ended)
 }
 
 // Take is forwarded.
-func (l holderLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (result any, err error) {
+func (l providerLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (result any, err error) {
 	return l.to.Take(ctx, g, s)
 }
 
 // Finish is forwarded.
-func (l holderLeader) Finish(ctx context.Context, list []commit.Finish) error {
+func (l providerLeader) Finish(ctx context.Context, list []commit.Finish) error {
 	return l.to.Finish(ctx, list)
 }
 
 // Abort is forwarded.
-func (l holderLeader) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+func (l providerLeader) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.to.Abort(ctx, id)
 }
 
 // ResolveTransaction is forwarded.
-func (l holderLeader) ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error) {
+func (l providerLeader) ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.to.ResolveTransaction(ctx, id)
 }

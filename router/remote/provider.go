@@ -12,32 +12,32 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router/holder"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Holders reaches the replicas on other nodes.
-type Holders struct {
+// Providers reaches the replicas on other nodes.
+type Providers struct {
 	Mesh Mesh
 }
 
-var _ leader.Holders = Holders{}
+var _ leader.Providers = Providers{}
 
-// Holder returns a node's replica of a shard.
-func (h Holders) Holder(to holder.Target, shardID uint64, note func(*holder.Status)) leader.Holder {
+// Provider returns a node's replica of a shard.
+func (h Providers) Provider(to provider.Target, shardID uint64, note func(*provider.Status)) leader.Provider {
 	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note}
-	return &remoteHolder{shardCalls: shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
+	return &remoteProvider{shardCalls: shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
 }
 
-// remoteHolder is a replica on another node.
-type remoteHolder struct {
+// remoteProvider is a replica on another node.
+type remoteProvider struct {
 	shardCalls
 	leader.Unbatched
 }
 
-// Write has the holder put a request through the log, and returns the result.
-func (h *remoteHolder) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
+// Write has the provider put a request through the log, and returns the result.
+func (h *remoteProvider) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
 	payload, err := raft.EncodeRequest(request)
 	if err != nil {
 		return nil, err
@@ -45,12 +45,12 @@ func (h *remoteHolder) Write(ctx context.Context, g *shard.Precondition, kind sh
 	return h.metered(ctx).write(ctx, shard.Sent{Precondition: g, Kind: kind, Request: payload})
 }
 
-// Take has the holder take a step of a transaction, and returns the result.
-func (h *remoteHolder) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
+// Take has the provider take a step of a transaction, and returns the result.
+func (h *remoteProvider) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
 	return h.write(ctx, s.Sent(g))
 }
 
-func (h *remoteHolder) write(ctx context.Context, s shard.Sent) (any, error) {
+func (h *remoteProvider) write(ctx context.Context, s shard.Sent) (any, error) {
 	r, err := h.call(ctx, false, methodWrite, s.Append)
 	if err != nil {
 		return nil, err
@@ -62,11 +62,11 @@ func (h *remoteHolder) write(ctx context.Context, s shard.Sent) (any, error) {
 	return result, nil
 }
 
-// CommitBound is of use only with a local replica. A gateway without one queries the holder for a scoped barrier.
-func (*remoteHolder) CommitBound(context.Context) (uint64, error) { return 0, errors.ErrUnsupported }
+// CommitBound is of use only with a local replica. A gateway without one queries the provider for a scoped barrier.
+func (*remoteProvider) CommitBound(context.Context) (uint64, error) { return 0, errors.ErrUnsupported }
 
 // Query reads the replica.
-func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answer, error) {
+func (h *remoteProvider) Query(ctx context.Context, q *provider.Query) (*provider.Answer, error) {
 	encoded, err := proto.Marshal(q)
 	if err != nil {
 		return nil, fmt.Errorf("encode query: %w", err)
@@ -79,23 +79,23 @@ func (h *remoteHolder) Query(ctx context.Context, q *holder.Query) (*holder.Answ
 	if err != nil {
 		return nil, err
 	}
-	a := new(holder.Answer)
+	a := new(provider.Answer)
 	if err := proto.Unmarshal(r.rest, a); err != nil {
 		return nil, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return a, nil
 }
 
-// envelope is a Mesh that wraps each request in methodHolder.
+// envelope is a Mesh that wraps each request in methodProvider.
 type envelope struct {
 	mesh    Mesh
 	shardID uint64
-	note    func(*holder.Status)
+	note    func(*provider.Status)
 }
 
 // Call returns the wrapped call's response, after it has passed on the status.
 func (e *envelope) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
-	head := binary.AppendUvarint([]byte{methodHolder}, e.shardID)
+	head := binary.AppendUvarint([]byte{methodProvider}, e.shardID)
 	answer, _, err := e.exchange(ctx, node, slices.Concat(head, request))
 	return answer, err
 }
@@ -137,7 +137,7 @@ func (e *envelope) fetch(ctx context.Context, node, pieces uint64, whole []byte)
 		request := binary.AppendUvarint(binary.AppendUvarint([]byte{methodPiece}, e.shardID), pieces)
 		r, err := ask(ctx, e.mesh, node, binary.AppendUvarint(request, uint64(len(whole))))
 		if ctx.Err() != nil {
-			// An offset beyond the end makes the holder drop the response. If this fails, the response expires.
+			// An offset beyond the end makes the provider drop the response. If this fails, the response expires.
 			dropping, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 			_, _ = ask(dropping, e.mesh, node, binary.AppendUvarint(slices.Clone(request), math.MaxUint64))
 			cancel()
@@ -153,16 +153,16 @@ func (e *envelope) fetch(ctx context.Context, node, pieces uint64, whole []byte)
 }
 
 // appendStatus writes a status as a message of its own, which a later version may extend.
-func appendStatus(dst []byte, s holder.Status) []byte {
+func appendStatus(dst []byte, s provider.Status) []byte {
 	var room [7 * binary.MaxVarintLen64]byte
 	b := binary.AppendUvarint(binary.AppendUvarint(appendBool(room[:0], s.Serves), s.Leader), s.Term)
 	b = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(b, s.Applied), s.Revision), s.Resolved)
 	return appendBytes(dst, appendBool(binary.AppendUvarint(b, s.AuthEpoch), s.Slow))
 }
 
-func cutStatus(r *reader) holder.Status {
+func cutStatus(r *reader) provider.Status {
 	part := reader{rest: r.bytes()}
-	s := holder.Status{
+	s := provider.Status{
 		Serves: part.bool(), Leader: part.uvarint(), Term: part.uvarint(),
 		Applied: part.uvarint(), Revision: part.varint(), Resolved: part.varint(), AuthEpoch: part.uvarint(), Slow: part.bool(),
 	}
