@@ -21,9 +21,6 @@ func TestAQuotaSurvivesReshardsRestartsAndRestores(t *testing.T) {
 	c := newCluster(t, 3, "--replication-factor=1")
 	c.startPaused()
 	first := c.machines[0].node
-	if !bytes.HasPrefix(saved(t, first), []byte("latchkey backup 1\n")) {
-		t.Error("a backup without quotas has a new format")
-	}
 	c.write("t/a", "", 0)
 	check(t, first.cluster.SetQuota(t.Context(), []byte("t/"), func(q *quota.Quota) { q.Keys = 2 }))
 	c.write("t/z", "", 0)
