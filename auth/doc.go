@@ -6,4 +6,6 @@
 //
 // State is replicated in the system shard, so Apply is deterministic and receives passwords
 // only as hashes. The rules and their order match etcd's, because clients observe them.
+//
+// This package is not a public API.
 package auth

@@ -28,4 +28,6 @@
 // After CheckpointsDue returns a lease, the next leader may find a checkpoint for it. A renewal must
 // then not be acknowledged until an entry that clears the checkpoint has applied. Renew
 // reports this condition, and Fresh ends it.
+//
+// This package is not a public API.
 package lease

@@ -59,4 +59,6 @@
 //
 // A watcher either receives changes as they are published or catches up from history. It
 // switches under the mutex that publishes state, so no change is missed or repeated.
+//
+// This package is not a public API.
 package mvcc

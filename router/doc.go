@@ -6,4 +6,6 @@
 // A linearizable read gets a read barrier from the shard's leader, waits for the local replica
 // to reach it, and reads that replica. A serializable read uses the local state. For a shard
 // without a local replica, a node that has one does this.
+//
+// This package is not a public API.
 package router

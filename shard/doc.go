@@ -9,4 +9,6 @@
 //	Step      a Prepare or decision of a cross-shard transaction
 //
 // The apply_*.go files are deterministic. DESIGN.md maps the files to the protocols.
+//
+// This package is not a public API.
 package shard

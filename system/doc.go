@@ -8,4 +8,6 @@
 //	State     one published state
 //	Cluster   this node's view of the state, and the calls that change it
 //	Leader    the calls that only the system shard's leader serves
+//
+// This package is not a public API.
 package system

@@ -1,5 +1,7 @@
 // Package admin is the administrative API: the gRPC services Placement, Quotas, Usage, Members, Checks and Upgrades of
 // latchkey.v1. The first three and Checks also have an HTTP form under /api/v1. A node mounts it on package api.
+//
+// This package is not a public API.
 package admin
 
 import (

@@ -2,4 +2,6 @@
 // batches their results and sends heartbeats. The meaning of a call is up to its Peer.
 //
 // See docs/design/lock-stream.md.
+//
+// This package is not a public API.
 package callmux

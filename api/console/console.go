@@ -1,5 +1,7 @@
 // Package console serves the web console: static files that call the public JSON APIs from the browser.
 // It has no access to the store, so the console can do only what its user may do.
+//
+// This package is not a public API.
 package console
 
 import (

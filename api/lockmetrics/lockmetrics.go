@@ -3,6 +3,8 @@
 // A hold can end at any node and in many ways: a release, a deleted key, a closed session or an
 // expiry. So the granting node remembers each hold, and learns of its end from its own replicas. If it
 // has no replica of the lock's shard, it passes the hold to a node that has one.
+//
+// This package is not a public API.
 package lockmetrics
 
 import (

@@ -1,5 +1,7 @@
 // Package mount is the contract between package api and the services that other packages mount on it. A
 // mounted service shares the server's listeners, TLS, CORS, interceptors and error format.
+//
+// This package is not a public API.
 package mount
 
 import (

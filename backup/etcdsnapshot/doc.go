@@ -2,4 +2,6 @@
 //
 // A snapshot is a bbolt database followed by its SHA-256. The package reads the buckets key,
 // lease, auth, authUsers, authRoles and meta. It drops history, members and alarms.
+//
+// This package is not a public API.
 package etcdsnapshot

@@ -3,4 +3,6 @@
 //
 // If a majority of a shard's replicas survives, no acknowledged write is missing. Otherwise
 // each shard may have lost different writes. See docs/design/storage.md.
+//
+// This package is not a public API.
 package recovery

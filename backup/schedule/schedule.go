@@ -1,4 +1,6 @@
 // Package schedule takes, verifies and prunes periodic backups (docs/design/backups.md).
+//
+// This package is not a public API.
 package schedule
 
 import (

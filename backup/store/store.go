@@ -1,4 +1,6 @@
 // Package store keeps backups in a directory or under an S3 prefix, and defines their names.
+//
+// This package is not a public API.
 package store
 
 import (

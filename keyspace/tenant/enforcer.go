@@ -1,4 +1,6 @@
 // Package tenant measures the usage of tenant quotas and enforces them at the gateway. See docs/design/quotas.md.
+//
+// This package is not a public API.
 package tenant
 
 import (

@@ -1,4 +1,6 @@
 // Package usage ranks prefixes and users by stored bytes and recent writes, in fixed memory. See docs/design/usage.md.
+//
+// This package is not a public API.
 package usage
 
 import (

@@ -1,5 +1,7 @@
 // Package bootstrap keeps a new node from creating a cluster while a listed peer belongs to another one with
 // the same token. See "The bootstrap check" in docs/design/membership.md.
+//
+// This package is not a public API.
 package bootstrap
 
 import (

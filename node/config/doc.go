@@ -5,4 +5,6 @@
 //
 // A configuration file, if given, replaces flags and the environment. Otherwise a flag takes
 // precedence over LATCHKEY_NAME, which takes precedence over ETCD_NAME.
+//
+// This package is not a public API.
 package config

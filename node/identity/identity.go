@@ -1,6 +1,8 @@
 // Package identity derives a node's IDs and secrets from its flags.
 //
 // Data directories store the results and peers compare them, so no derivation may ever change.
+//
+// This package is not a public API.
 package identity
 
 import (

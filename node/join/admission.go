@@ -1,6 +1,8 @@
 // Package join implements the handshake by which a node asks a cluster's member to admit it.
 //
 // Client is the side of the new node, and Server that of the member. See docs/design/joining.md.
+//
+// This package is not a public API.
 package join
 
 import (

@@ -1,5 +1,7 @@
 // Package keyring holds the secrets that a node accepts from its peers, and runs changes of the cluster token.
 // See docs/design/cluster-token.md.
+//
+// This package is not a public API.
 package keyring
 
 import (

@@ -13,4 +13,6 @@
 //	Run          starts the background work
 //
 // Close may follow any step.
+//
+// This package is not a public API.
 package member

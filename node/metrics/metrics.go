@@ -1,4 +1,6 @@
 // Package metrics exports a node's Prometheus metrics for the layers below the API. docs/reference/metrics.md lists them.
+//
+// This package is not a public API.
 package metrics
 
 import (

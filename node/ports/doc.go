@@ -1,4 +1,6 @@
 // Package ports opens a node's listeners and loads their certificates.
 //
 // It also serves metrics and health while the node starts, and checks certificates for --validate.
+//
+// This package is not a public API.
 package ports

@@ -1,4 +1,6 @@
 // Package repair has the rules by which a damaged node replaces its member. See docs/design/repair.md.
+//
+// This package is not a public API.
 package repair
 
 import (

@@ -1,4 +1,6 @@
 // Package restoration lets nodes without a cluster agree on a restore. See docs/design/restore.md.
+//
+// This package is not a public API.
 package restoration
 
 import (

@@ -3,6 +3,8 @@
 // One function, decide, chooses between a restart, a first start, a join, a repair and a restore. The other files
 // carry out these modes. None of them may create a second cluster or drop readable data.
 // See docs/design/joining.md, docs/design/repair.md and docs/design/restore.md.
+//
+// This package is not a public API.
 package startup
 
 import (

@@ -1,4 +1,6 @@
 // Package tracing exports a span for each gRPC call to an OpenTelemetry collector.
+//
+// This package is not a public API.
 package tracing
 
 import (

@@ -5,4 +5,6 @@
 // any failure the gateway opens a new feed, on any provider, with each watcher at its cursor.
 //
 // See docs/design/remote-shards.md.
+//
+// This package is not a public API.
 package feed

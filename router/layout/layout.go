@@ -1,5 +1,7 @@
 // Package layout describes the shards by which a node routes requests. The placement service publishes layouts,
 // and the router reads them.
+//
+// This package is not a public API.
 package layout
 
 import (

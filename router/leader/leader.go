@@ -1,5 +1,7 @@
 // Package leader declares how a gateway calls a data shard's leader: on its own node,
 // on another, or through a provider of the shard.
+//
+// This package is not a public API.
 package leader
 
 import (

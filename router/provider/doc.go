@@ -3,6 +3,8 @@
 //
 // Package router implements both sides, and package remote carries the calls. See
 // docs/design/remote-shards.md.
+//
+// This package is not a public API.
 package provider
 
 //go:generate go run -C ../../tools ./protogen .. router/provider/provider.proto

@@ -7,4 +7,6 @@
 //	abort     on any participant before the decision: unlock and reject later steps
 //
 // See docs/design/transactions.md.
+//
+// This package is not a public API.
 package commit

@@ -1,6 +1,8 @@
 // Package planner decides where replicas belong and when shards are split or merged. It is a pure function
 // from a description of the cluster to steps with reasons: it reads no clock and changes nothing. See
 // docs/design/placement.md.
+//
+// This package is not a public API.
 package planner
 
 import (

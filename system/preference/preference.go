@@ -1,4 +1,6 @@
 // Package preference parses the leader preference: an ordered list of the zones and nodes that should lead.
+//
+// This package is not a public API.
 package preference
 
 import (

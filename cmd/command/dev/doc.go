@@ -3,6 +3,8 @@
 //
 // No node outlives the caller. Run kills its nodes before it returns. If the caller dies first, each
 // node sees the end of a pipe on its standard input, and exits.
+//
+// This package is not a public API.
 package dev
 
 // NodeCommand is the first argument with which Run starts the calling binary. The binary must then

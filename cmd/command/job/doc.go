@@ -5,6 +5,8 @@
 // all children of the calling process, so a process can run only one job and no other children.
 //
 // On Windows a job is a job object, which the kernel terminates when the caller exits.
+//
+// This package is not a public API.
 package job
 
 import "time"

@@ -2,4 +2,6 @@
 // without losing the quorum, prepares upgrades and finds a pod's zone. See docs/design/kubernetes.md.
 //
 // It makes its six requests with net/http, so that the server does not link client-go.
+//
+// This package is not a public API.
 package kube

@@ -189,6 +189,19 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// Go lets other modules import the server's packages, so their documentation must warn of that.
+func TestServerPackagesSayThatTheyArePrivate(t *testing.T) {
+	public := []string{"tests", "examples", "client", "fence", "protocol"}
+	for _, s := range sources(t) {
+		group, _ := groupOf(s.folder())
+		importable := s.file.Name.Name != "main" && !strings.Contains("/"+s.name, "/internal/")
+		doc := strings.Join(strings.Fields(s.file.Doc.Text()), " ")
+		if importable && group != "" && !slices.Contains(public, group) && strings.HasPrefix(doc, "Package ") && !strings.Contains(doc, "not a public API") {
+			t.Errorf("the package comment in %s must say that the package is not a public API", s.name)
+		}
+	}
+}
+
 // The binary must hold nothing of etcd's server but what serverParts names, and
 // nothing of what an etcd server stands on but its database.
 func TestBinaryHoldsNoEtcd(t *testing.T) {
