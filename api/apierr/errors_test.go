@@ -88,11 +88,11 @@ func TestToStatus(t *testing.T) {
 		{router.ErrOutdated, codes.InvalidArgument, "etcdserver: revision of auth store is old"},
 		{
 			router.ErrSeveralShards, codes.Unimplemented,
-			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node",
+			"latchkey: the request writes to several shards, but cross-shard transactions are disabled",
 		},
 		{
 			&router.CrossShardError{}, codes.Unimplemented,
-			"latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node: " +
+			"latchkey: the request writes to several shards, but cross-shard transactions are disabled: " +
 				`the keys from "" on are split at ""`,
 		},
 		{

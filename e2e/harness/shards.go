@@ -194,4 +194,4 @@ func runAgain(t *testing.T, folder string, env []string, processes int, tests []
 
 // OverShards is how the refusal of a write over several shards begins. Behind it comes where
 // the shards are divided.
-const OverShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled or not yet supported by every node"
+const OverShards = "latchkey: the request writes to several shards, but cross-shard transactions are disabled"
