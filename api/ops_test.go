@@ -1,8 +1,6 @@
 package api
 
 import (
-	"fmt"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -14,10 +12,6 @@ func opDel(key, end string) *pb.RequestOp {
 }
 
 func opGet(key string) *pb.RequestOp { return opOf(&pb.RangeRequest{Key: []byte(key)}) }
-
-func opTxn(then, els []*pb.RequestOp) *pb.RequestOp {
-	return opOf(&pb.TxnRequest{Success: then, Failure: els})
-}
 
 // opOf wraps a request of any kind.
 func opOf(m proto.Message) *pb.RequestOp {
@@ -36,12 +30,3 @@ func opOf(m proto.Message) *pb.RequestOp {
 }
 
 func ops(o ...*pb.RequestOp) []*pb.RequestOp { return o }
-
-// many returns n gets of distinct keys.
-func many(n int) []*pb.RequestOp {
-	out := make([]*pb.RequestOp, n)
-	for i := range out {
-		out[i] = opGet(fmt.Sprint("key", i))
-	}
-	return out
-}

@@ -117,7 +117,7 @@ func (b bothProtocols) Clone() credentials.TransportCredentials { return b }
 // port, and calls know the client's certificate whichever way they come.
 func TestTLSServesAll(t *testing.T) {
 	s := startTLS(t, nil)
-	gate := s.node.config(t, func(c *setup) { c.CertificateUsers = true }).Keyspace.Gate
+	gate := s.config(t, func(c *setup) { c.CertificateUsers = true }).Keyspace.Gate
 	plain := credentials.NewTLS(s.client)
 	for name, creds := range map[string]credentials.TransportCredentials{
 		"grpc alone": plain, "grpc among others": bothProtocols{plain, s.client},

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -174,7 +175,7 @@ func TestListPagesByWaiters(t *testing.T) {
 				name += []string{"-", "/", "/4", "/z"}[random.IntN(4)]
 			}
 			lease := leases[random.IntN(len(leases))]
-			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", name, lease), Lease: lease})
+			_, err := direct.To(e.router).Put(e.ctx(), &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", name, lease), Lease: lease})
 			check(e.t, err)
 			if queues[name] == nil {
 				queues[name] = map[int64]bool{}

@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 func (e *env) invalid(err error, field string) {
@@ -21,7 +23,7 @@ func (e *env) invalid(err error, field string) {
 
 func (e *env) put(key string, lease int64) (rev int64) {
 	e.t.Helper()
-	resp, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: lease})
+	resp, err := direct.To(e.router).Put(e.ctx(), &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: lease})
 	check(e.t, err)
 	return resp.Header.Revision
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // names returns the names of a page, with how many hold and wait.
@@ -65,7 +67,7 @@ func TestList(t *testing.T) {
 		e.lock("a", 0x1)
 		e.lock("z", 0x9)
 		for _, p := range []*pb.PutRequest{{Key: []byte("plain/1")}, {Key: []byte("service/one"), Lease: 0x1}, {Key: []byte("b/1")}} {
-			_, err := e.router.Put(e.ctx(), p)
+			_, err := direct.To(e.router).Put(e.ctx(), p)
 			check(t, err)
 		}
 		for _, tc := range []struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -143,7 +144,7 @@ func (n deadProofs) ReadAsServer(ctx context.Context, q router.Query) (*pb.Range
 func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {
 	run(t, apart, func(e *env) {
 		e.store = deadProofs{e.store}
-		put, err := e.router.Put(e.t.Context(), &pb.PutRequest{Key: []byte("l/1")})
+		put, err := direct.To(e.router).Put(e.t.Context(), &pb.PutRequest{Key: []byte("l/1")})
 		check(e.t, err)
 		waits := []deadlock.Wait{{EntryRef: deadlock.EntryRef{Key: "l/1", Created: put.Header.Revision}}}
 		for i := range 100 * confirmConcurrency {

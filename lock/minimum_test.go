@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // minimum is longer than the TTL of ask, and no whole number of seconds.
@@ -35,7 +36,7 @@ func (e *env) grantedBetween(a *acquiring, since time.Time, slack time.Duration)
 
 func (e *env) deleteKey(key string) {
 	e.t.Helper()
-	_, err := e.router.DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte(key)})
+	_, err := direct.To(e.router).DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte(key)})
 	check(e.t, err)
 }
 
@@ -288,7 +289,7 @@ func TestForgedMinimumDeletesNothing(t *testing.T) {
 		stored, _, err := e.load(e.ctx(), victim.Key)
 		check(t, err)
 		forged := Entry{Mode: Exclusive, Minimum: &queue.Minimum{Key: stored.Minimum.Key}}
-		resp, err := e.router.Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: []byte("l/9"), Value: forged.Value(), Lease: 9})}})
+		resp, err := direct.To(e.router).Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{putOp(&pb.PutRequest{Key: []byte("l/9"), Value: forged.Value(), Lease: 9})}})
 		check(t, err)
 		check(t, e.ForceRelease(e.ctx(), "l", resp.Header.Revision, ""))
 		if left := e.keys("m"); len(left) != 2 {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // The order of asking is kept, tokens grow, and a session that asks again has the same place.
@@ -54,7 +56,7 @@ func TestOneLineWithKeysOfOthers(t *testing.T) {
 		t := e.t
 		e.grant(0x1, 0x2)
 		put := func(key string) {
-			_, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte(key)})
+			_, err := direct.To(e.router).Put(e.ctx(), &pb.PutRequest{Key: []byte(key)})
 			check(t, err)
 		}
 		put("l/recipe")

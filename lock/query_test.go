@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/admission/delivery"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
@@ -123,7 +124,7 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 			if random.IntN(5) < 2 {
 				op = deleteOp(key)
 			}
-			_, err := e.router.Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{op}})
+			_, err := direct.To(e.router).Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{op}})
 			check(e.t, err)
 			var got Queue
 			positions := map[string]int{}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // A waiter's key is deleted and created again between its turn and the linearizable check. The new key is at the end of
@@ -17,10 +19,10 @@ func TestLockRejectsARecreatedKey(t *testing.T) {
 		late, next := e.lock("l", 0x9), e.lock("l", 0x2)
 		e.proving = func() {
 			e.proving = nil
-			if _, err := e.router.DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte("l/9")}); err != nil {
+			if _, err := direct.To(e.router).DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: []byte("l/9")}); err != nil {
 				e.t.Error(err)
 			}
-			if _, err := e.router.Put(e.ctx(), &pb.PutRequest{Key: []byte("l/9"), Lease: 0x9}); err != nil {
+			if _, err := direct.To(e.router).Put(e.ctx(), &pb.PutRequest{Key: []byte("l/9"), Lease: 0x9}); err != nil {
 				e.t.Error(err)
 			}
 		}
@@ -47,9 +49,9 @@ func TestAcquireRejectsARecreatedEntry(t *testing.T) {
 		key := []byte(e.keys("l")[1])
 		e.proving = func() {
 			e.proving = nil
-			resp, err := e.router.DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: key, PrevKv: true})
+			resp, err := direct.To(e.router).DeleteRange(e.ctx(), &pb.DeleteRangeRequest{Key: key, PrevKv: true})
 			if err == nil {
-				_, err = e.router.Put(e.ctx(), &pb.PutRequest{Key: key, Value: resp.PrevKvs[0].Value, Lease: session})
+				_, err = direct.To(e.router).Put(e.ctx(), &pb.PutRequest{Key: key, Value: resp.PrevKvs[0].Value, Lease: session})
 			}
 			if err != nil {
 				e.t.Error(err)

@@ -25,6 +25,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/node/config"
@@ -210,7 +211,7 @@ func (c *cluster) leader(key string) (leader *Node) {
 func (c *cluster) put(key, value string) {
 	c.t.Helper()
 	until(c.t, "a write", func() bool {
-		_, err := c.leader(key).router.Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+		_, err := direct.To(c.leader(key).router).Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 		return err == nil
 	})
 	c.holds(key, value)
@@ -267,7 +268,7 @@ func TestSerializableReadsAfterPowerCut(t *testing.T) {
 	for range 64 {
 		writers.Go(func() {
 			for range 50 {
-				if _, err := c.leader("k").router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4096)}); err != nil {
+				if _, err := direct.To(c.leader("k").router).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4096)}); err != nil {
 					t.Error(err)
 				}
 			}
@@ -498,7 +499,7 @@ func TestProbesWithoutAMajority(t *testing.T) {
 	// What clients have seen of one shard is more than the others know of.
 	c.put("a", "1")
 	for range 5 {
-		_, err := left.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: []byte("1")})
+		_, err := direct.To(left.node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: []byte("1")})
 		check(t, err)
 	}
 	c.stop(c.machines[1:]...)

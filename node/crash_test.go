@@ -18,6 +18,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 )
@@ -100,7 +101,7 @@ func (w *writer) run(n *Node, crashed *atomic.Bool) {
 	for !crashed.Load() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		next := w.tried.Add(1)
-		resp, err := n.router.Put(ctx, &pb.PutRequest{
+		resp, err := direct.To(n.router).Put(ctx, &pb.PutRequest{
 			Key: []byte(w.key), Value: []byte(strconv.FormatInt(next, 10)), Lease: w.lease.Load(),
 		})
 		cancel()

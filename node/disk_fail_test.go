@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 var errDisk = errors.New("no space left on device")
@@ -45,7 +47,7 @@ func TestFailingStateDiskFailsTheNode(t *testing.T) {
 		default:
 		}
 		if i < 100 {
-			if _, err := n.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, i), Value: value}); err != nil {
+			if _, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, i), Value: value}); err != nil {
 				t.Logf("put %d: %v", i, err)
 			}
 		} else {

@@ -14,6 +14,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/placement/control"
 )
 
@@ -75,7 +76,7 @@ func TestSnapshotCountCompactsTheLog(t *testing.T) {
 	})}
 	defer c.stop()
 	for range 20 {
-		_, err := c.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		_, err := direct.To(c.node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 		check(t, err)
 	}
 	until(t, "a snapshot", func() bool { return strings.Contains(logs.String(), ".gbsnap") })
@@ -113,7 +114,7 @@ func TestWorkThatDoesNotFitIsRefused(t *testing.T) {
 	for i := range 8 {
 		value := make([]byte, 1<<19)
 		_, _ = rand.Read(value)
-		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte{'a' + byte(i)}, Value: value})
+		_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte{'a' + byte(i)}, Value: value})
 		check(t, err)
 	}
 	if err := n.member.Resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, control.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -27,7 +28,7 @@ func TestClusterFormsWithoutOneMember(t *testing.T) {
 			put := func(key string) *pb.RequestOp {
 				return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("v")}}}
 			}
-			_, err := n.router.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{put("a"), put("x")}})
+			_, err := direct.To(n.router).Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{put("a"), put("x")}})
 			check(t, err)
 			until(t, "the split", func() bool {
 				_ = n.member.Resharding.Split(t.Context(), [][]byte{[]byte("t")}, nil) // a slow machine may abort it

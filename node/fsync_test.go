@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // syncCounter counts the fsyncs of the Raft logs.
@@ -29,7 +31,7 @@ func TestFsyncPerAcknowledgedBatch(t *testing.T) {
 	c := &crashable{t: t, node: n}
 	defer c.stop()
 	put := func(key string) {
-		if _, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+		if _, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
 			t.Error(err)
 		}
 	}

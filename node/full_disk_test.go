@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -37,7 +38,7 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 		since, _ := full.node.mesh.ReachedFor(c.machines[1].idOf())
 		return since > 3*time.Second
 	})
-	_, err := full.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("a")})
+	_, err := direct.To(full.node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("a")})
 	check(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -119,7 +120,7 @@ func TestDefaultCompactionPassesADeadShard(t *testing.T) {
 			before := m.node.cluster.State().Order.Compacted
 			until(t, "a compaction", func() bool {
 				if !m.node.member.Quota.Status().NearlyFull {
-					_, _ = m.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: value}) // the loop retries
+					_, _ = direct.To(m.node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("z"), Value: value}) // the loop retries
 				}
 				return m.node.cluster.State().Order.Compacted > before
 			})

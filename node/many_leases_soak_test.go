@@ -17,6 +17,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // Leases that end together, each with a key on another shard than its home, end soon
@@ -43,7 +44,7 @@ func TestManyLeasesEndTogether(t *testing.T) {
 			return err
 		}
 		away := (n.homeOf(t, id) - shardmap.FirstDataShard + 1) % 4
-		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%c/%d", 'a'+rune(away), id), Lease: id})
+		_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%c/%d", 'a'+rune(away), id), Lease: id})
 		return err
 	})
 	measured.done(t, u, "grants and puts")
@@ -143,7 +144,7 @@ func use(t *testing.T, n *Node, id int64) *user {
 				t.Errorf("renewal: %v, %v", left, err)
 			}
 			between := time.Now()
-			if _, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("b/used")}); err != nil {
+			if _, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("b/used")}); err != nil {
 				t.Errorf("put: %v", err)
 			}
 			u.mu.Lock()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
@@ -255,7 +256,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 				n := 0
 				for ; writing.Err() == nil; n++ {
 					key := string(rune('a' + n%26))
-					if _, err := first.router.Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte("v")}); err != nil {
+					if _, err := direct.To(first.router).Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte("v")}); err != nil {
 						t.Errorf("write %d: %v", n, err)
 					}
 				}
@@ -328,7 +329,7 @@ func TestLearnerReadsSeveralShardsWithoutAQuorum(t *testing.T) {
 	// An unused revision leaves a gap, which only a leader can resolve.
 	_, err := c.machines[0].node.cluster.Ask(t.Context(), 1, raft.Leading{})
 	check(t, err)
-	_, err = m.node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("z")})
+	_, err = direct.To(m.node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("z")})
 	check(t, err)
 	c.machines[0].node.mesh.Close() // before the other shard resolves the gap
 	resp, err := m.node.router.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Serializable: true})

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/system"
@@ -303,7 +304,7 @@ func watchDeeds() []deed {
 			if _, err := s.Recv(); err != nil {
 				return err
 			}
-			if _, err := n.router.Put(ctx, &pb.PutRequest{Key: key}); err != nil {
+			if _, err := direct.To(n.router).Put(ctx, &pb.PutRequest{Key: key}); err != nil {
 				return err
 			}
 			_, err = s.Recv()
@@ -318,7 +319,7 @@ func watchDeeds() []deed {
 		}, `etcd_debugging_mvcc_slow_watcher_total`},
 		{"unread event", func(ctx context.Context, n *measuredNode) error {
 			group.Add(2, mvcc.WatchOptions{Key: key})
-			_, err := n.router.Put(ctx, &pb.PutRequest{Key: key})
+			_, err := direct.To(n.router).Put(ctx, &pb.PutRequest{Key: key})
 			return err
 		}, `etcd_debugging_mvcc_pending_events_total`},
 		{
@@ -389,7 +390,7 @@ func abandon(ctx context.Context, n *measuredNode) (err error) {
 		d.Replica().Between(func() {
 			done := make(chan error, 1)
 			go func() {
-				_, err := n.router.Put(ctx, &pb.PutRequest{Key: []byte("k")})
+				_, err := direct.To(n.router).Put(ctx, &pb.PutRequest{Key: []byte("k")})
 				done <- err
 			}()
 			for n.values()["etcd_server_proposals_pending"] != 1 {

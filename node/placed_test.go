@@ -18,6 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -53,7 +54,7 @@ func (c *cluster) moveShard(shardID, from, to uint64) {
 func (c *cluster) write(key, value string, lease int64) {
 	c.t.Helper()
 	until(c.t, "a write", func() bool {
-		_, err := c.first().router.Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease})
+		_, err := direct.To(c.first().router).Put(c.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease})
 		return err == nil
 	})
 }
@@ -142,7 +143,7 @@ func TestRecoverWithAReplicationFactor(t *testing.T) {
 	}
 	until(t, "a lease", func() bool {
 		_, _ = m[3].node.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: lease, TTL: 600}) // the put tells
-		_, err := m[0].node.router.Put(t.Context(), &pb.PutRequest{Key: []byte("b"), Lease: lease})
+		_, err := direct.To(m[0].node.router).Put(t.Context(), &pb.PutRequest{Key: []byte("b"), Lease: lease})
 		return err == nil
 	})
 	c.write("a", "old", 0)

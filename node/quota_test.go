@@ -10,6 +10,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/keyspace"
 )
 
@@ -21,7 +22,7 @@ func TestCompactNearQuotaCoversEveryWrite(t *testing.T) {
 		c.start(c.machines...)
 		n := c.machines[0].node
 		for range 45 {
-			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
+			_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
 			check(t, err)
 		}
 		until(t, "history is compacted", func() bool { return !n.member.Quota.Status().NearlyFull })
@@ -57,7 +58,7 @@ func TestWriteThatOutwaitsCompactionRaisesNoAlarm(t *testing.T) {
 	view := slices.Collect(maps.Values(n.replicas.Serving()))[0].Store().View()
 	defer view.Close()
 	for n.router.DBSize() < 200000 {
-		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
+		_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 4000)})
 		check(t, err)
 	}
 	u.post(http.StatusTooManyRequests, "locks/acquire", `{"lock_key":"l","lease_time_ms":60000}`)

@@ -27,6 +27,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft/raftlog"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
@@ -216,7 +217,7 @@ func TestRecoverWhatTheStateLacks(t *testing.T) {
 			n := c.machines[0].node
 			c.addUser("alice")
 			put := func(i int) *pb.PutResponse {
-				resp, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte{"abcd"[i%4], byte(i)}, Value: fmt.Append(nil, i)})
+				resp, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte{"abcd"[i%4], byte(i)}, Value: fmt.Append(nil, i)})
 				check(t, err)
 				return resp
 			}
@@ -362,12 +363,12 @@ func TestRecoverSettles(t *testing.T) {
 		_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: 10 + 1000*(id-7)})
 		check(t, err)
 		for _, key := range []string{"a/lease", "b/lease", "c/lease", "d/lease"} {
-			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, key, id), Lease: id})
+			_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, key, id), Lease: id})
 			check(t, err)
 		}
 	}
 	c.shut()
-	resp, err := n.router.Txn(t.Context(), putBoth("committed", "a/x", "b/x", "c/x", "d/x"))
+	resp, err := direct.To(n.router).Txn(t.Context(), putBoth("committed", "a/x", "b/x", "c/x", "d/x"))
 	check(t, err)
 	ids := make(map[string]uint64)
 	for _, key := range []string{"a", "b", "c", "d"} {
@@ -412,7 +413,7 @@ func TestRecoverSettles(t *testing.T) {
 	}
 	n2 := begin(t, file)
 	defer n2.stop()
-	_, err = n2.node.router.Txn(t.Context(), putBoth("later", "c/y", "d/y", "a/x", "b/x"))
+	_, err = direct.To(n2.node.router).Txn(t.Context(), putBoth("later", "c/y", "d/y", "a/x", "b/x"))
 	check(t, err)
 }
 
@@ -456,12 +457,12 @@ func TestRecoverTorn(t *testing.T) {
 			}
 			_, err := n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: ended, TTL: 1000})
 			check(t, err)
-			_, err = n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("d/ended"), Lease: ended})
+			_, err = direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("d/ended"), Lease: ended})
 			check(t, err)
 			open := c.shut()
 			var resp *pb.TxnResponse
 			txn := func() {
-				resp, err = n.router.Txn(t.Context(), putBoth("after", "a/x", "d/x"))
+				resp, err = direct.To(n.router).Txn(t.Context(), putBoth("after", "a/x", "d/x"))
 				check(t, err)
 			}
 			if prepared {
@@ -491,7 +492,7 @@ func TestRecoverTorn(t *testing.T) {
 			}
 			_, err = n.router.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: lost, TTL: 1000})
 			check(t, err)
-			_, err = n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("a/lost"), Lease: lost})
+			_, err = direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("a/lost"), Lease: lost})
 			check(t, err)
 			c.stop(c.machines...)
 			c.machines[0].forget(t, late)

@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // splitWithoutThird returns a stopped cluster that was split at m while its third node was down. Keys a and x
@@ -31,7 +32,7 @@ func splitWithoutThird(t *testing.T) (c *cluster, rewind func()) {
 	check(t, err)
 	write := func(value string) {
 		c.put("a", value)
-		_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("x"), Value: []byte(value), Lease: 7})
+		_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("x"), Value: []byte(value), Lease: 7})
 		check(t, err)
 	}
 	write("old")

@@ -21,6 +21,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 const restoredTables = "/latchkey/restore/tables/"
@@ -31,7 +32,7 @@ func TestFirstStartUsesRestoredTables(t *testing.T) {
 	c := &crashable{t: t, node: startNode(t, vfs.NewMem(), raftvfs.NewMem())}
 	// Pebble reads a table's first and last block when it ingests the table. The damage must lie between them.
 	for i := range 6 {
-		_, err := c.node.router.Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, "large", i), Value: []byte(strings.Repeat(rand.Text(), 160))})
+		_, err := direct.To(c.node.router).Put(t.Context(), &pb.PutRequest{Key: fmt.Append(nil, "large", i), Value: []byte(strings.Repeat(rand.Text(), 160))})
 		check(t, err)
 	}
 	fill(c)

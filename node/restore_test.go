@@ -21,6 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/startup"
@@ -125,19 +126,19 @@ func fill(c *crashable) {
 	for i := range 40 {
 		key := []byte{"abcd"[i%4], '/', byte('a' + i%8)}
 		put := &pb.PutRequest{Key: key, Value: fmt.Append(nil, "value", i), Lease: 5 * int64(i/4%2)}
-		_, err := c.node.router.Put(ctx, put)
+		_, err := direct.To(c.node.router).Put(ctx, put)
 		check(c.t, err)
 	}
-	_, err = c.node.router.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("c/c")})
+	_, err = direct.To(c.node.router).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("c/c")})
 	check(c.t, err)
 	both := &pb.TxnRequest{}
 	for _, key := range []string{"a/y", "a/x"} {
 		both.Success = append(both.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}})
 	}
-	_, err = c.node.router.Txn(ctx, both)
+	_, err = direct.To(c.node.router).Txn(ctx, both)
 	check(c.t, err)
 	// The newest change, of which the backup knows no key.
-	_, err = c.node.router.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("d/d")})
+	_, err = direct.To(c.node.router).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("d/d")})
 	check(c.t, err)
 	c.enableUsers()
 	grant, _ := permission("a", "b")
@@ -170,10 +171,10 @@ func (c *crashable) same(want *pb.RangeResponse, users *auth.State) {
 // of its keys.
 func (c *crashable) goesOn(want *pb.RangeResponse, rev int64) {
 	c.t.Helper()
-	if _, err := c.node.router.Put(c.as("u"), &pb.PutRequest{Key: []byte("d")}); !errors.Is(err, auth.ErrPermissionDenied) {
+	if _, err := direct.To(c.node.router).Put(c.as("u"), &pb.PutRequest{Key: []byte("d")}); !errors.Is(err, auth.ErrPermissionDenied) {
 		c.t.Errorf("a write without the right: %v", err)
 	}
-	put, err := c.node.router.Put(c.as("u"), &pb.PutRequest{Key: []byte("a/lock")})
+	put, err := direct.To(c.node.router).Put(c.as("u"), &pb.PutRequest{Key: []byte("a/lock")})
 	check(c.t, err)
 	if put.Header.Revision <= rev {
 		c.t.Errorf("a key of revision %d, want above %d", put.Header.Revision, rev)

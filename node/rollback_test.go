@@ -17,6 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/node/config"
 )
@@ -225,7 +226,7 @@ func TestLaggingNodeRecordsNoRollback(t *testing.T) {
 				lagging = c.machines[1]
 			}
 			c.stop(lagging)
-			written, err := c.leader("k").router.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+			written, err := direct.To(c.leader("k").router).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 			check(t, err)
 			c.awaitBackupOf(written.Header.Revision)
 			c.start(lagging)

@@ -13,6 +13,7 @@ import (
 	raftvfs "github.com/lni/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -103,7 +104,7 @@ func (c *crashable) fillUntilSnapshot() ([]string, int64) {
 			wg.Go(func() {
 				for i := part; i < step; i += abreast {
 					key := fmt.Appendf(nil, "k/%d/%d", puts, i)
-					if _, err := c.node.router.Put(context.WithoutCancel(c.t.Context()), &pb.PutRequest{Key: key}); err != nil {
+					if _, err := direct.To(c.node.router).Put(context.WithoutCancel(c.t.Context()), &pb.PutRequest{Key: key}); err != nil {
 						c.t.Errorf("put: %v", err)
 						return
 					}

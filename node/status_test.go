@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // The indexes of a status move with writes, with one data shard as etcd's do and with several
@@ -22,7 +24,7 @@ func TestStatusMovesWithWrites(t *testing.T) {
 		}
 		const writes = 5
 		for range writes {
-			_, err := n.router.Put(t.Context(), &pb.PutRequest{Key: []byte("c/1")})
+			_, err := direct.To(n.router).Put(t.Context(), &pb.PutRequest{Key: []byte("c/1")})
 			check(t, err)
 		}
 		after := s.Status()

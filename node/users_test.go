@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -108,7 +109,7 @@ func TestRevokedRightsHold(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := range int64(10) {
-			put, err := c.node.router.Put(root, &pb.PutRequest{Key: []byte("x")})
+			put, err := direct.To(c.node.router).Put(root, &pb.PutRequest{Key: []byte("x")})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -129,11 +130,11 @@ func (c *crashable) writeAs(user string, key []byte, n int) error {
 	var err error
 	switch n % 3 {
 	case 0:
-		_, err = c.node.router.Put(ctx, put)
+		_, err = direct.To(c.node.router).Put(ctx, put)
 	case 1:
-		_, err = c.node.router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})
+		_, err = direct.To(c.node.router).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})
 	default:
-		_, err = c.node.router.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+		_, err = direct.To(c.node.router).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
 	}
 	return err
 }
@@ -148,7 +149,7 @@ func TestCheckedBeforeAChange(t *testing.T) {
 	c.change(grant)
 	u := c.as("u")
 	put := &pb.PutRequest{Key: []byte("k")}
-	if _, err := c.node.router.Put(u, put); err != nil {
+	if _, err := direct.To(c.node.router).Put(u, put); err != nil {
 		t.Fatal(err)
 	}
 	users, err := c.node.router.Users(t.Context())
@@ -165,17 +166,17 @@ func TestCheckedBeforeAChange(t *testing.T) {
 			t.Errorf("a write that was not checked: %v", err)
 		}
 	}
-	if _, err := c.node.router.Put(u, put); !errors.Is(err, auth.ErrOldRevision) {
+	if _, err := direct.To(c.node.router).Put(u, put); !errors.Is(err, auth.ErrOldRevision) {
 		t.Errorf("a write with an old token: %v", err)
 	}
-	if _, err := c.node.router.Put(c.as("u"), put); !errors.Is(err, auth.ErrPermissionDenied) {
+	if _, err := direct.To(c.node.router).Put(c.as("u"), put); !errors.Is(err, auth.ErrPermissionDenied) {
 		t.Errorf("a write without the right: %v", err)
 	}
-	if _, err := c.node.router.Put(t.Context(), put); !errors.Is(err, auth.ErrUserEmpty) {
+	if _, err := direct.To(c.node.router).Put(t.Context(), put); !errors.Is(err, auth.ErrUserEmpty) {
 		t.Errorf("a write of nobody: %v", err)
 	}
 	c.change(&pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}})
-	if _, err := c.node.router.Put(t.Context(), put); err != nil {
+	if _, err := direct.To(c.node.router).Put(t.Context(), put); err != nil {
 		t.Errorf("a write while nothing is checked: %v", err)
 	}
 }
@@ -211,10 +212,10 @@ func TestUsersSurvivePowerCuts(t *testing.T) {
 		t.Errorf("the token of before gives %+v", id)
 	}
 	put := &pb.PutRequest{Key: []byte("k")}
-	if _, err := c.node.router.Put(c.as("u"), put); err != nil {
+	if _, err := direct.To(c.node.router).Put(c.as("u"), put); err != nil {
 		t.Errorf("a write with the right: %v", err)
 	}
-	if _, err := c.node.router.Put(t.Context(), put); !errors.Is(err, auth.ErrUserEmpty) {
+	if _, err := direct.To(c.node.router).Put(t.Context(), put); !errors.Is(err, auth.ErrUserEmpty) {
 		t.Errorf("a write of nobody: %v", err)
 	}
 	c.stop()

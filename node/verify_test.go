@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/node/identity"
 	"github.com/latchkey-db/latchkey/node/verify"
 )
@@ -308,9 +309,9 @@ func TestEqualReplicasAreNotNamed(t *testing.T) {
 				for i := 0; ctx.Err() == nil; i++ {
 					key := []byte{"ahou"[i%4], byte(i / 4 % 8)}
 					if i%7 == 0 {
-						_, _ = n.router.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
+						_, _ = direct.To(n.router).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: key})
 					}
-					resp, err := n.router.Put(ctx, &pb.PutRequest{Key: key, Value: bytes.Repeat([]byte{byte(i)}, i%200)})
+					resp, err := direct.To(n.router).Put(ctx, &pb.PutRequest{Key: key, Value: bytes.Repeat([]byte{byte(i)}, i%200)})
 					if err == nil && i%20 == 0 {
 						_, _ = n.router.Compact(ctx, &pb.CompactionRequest{Revision: resp.Header.Revision - 5})
 					}

@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -82,7 +83,7 @@ func watchAllKeys(t *testing.T, shards int) {
 	for n < puts {
 		answered[n%len(answered)].Store(0)
 		key := letters[n%len(letters)] + "x"
-		_, err := c.machines[n%3].node.router.Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: fmt.Append(nil, n)})
+		_, err := direct.To(c.machines[n%3].node.router).Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: fmt.Append(nil, n)})
 		check(t, err)
 		answered[n%len(answered)].Store(time.Now().UnixNano())
 		n++

@@ -93,17 +93,6 @@ func (r *Router) confirm(ctx context.Context, d dataShard) error {
 	return err
 }
 
-// ConfirmShard passes a read barrier on a shard, which shows that it has a quorum. It ignores a shard that serves no keys.
-func (r *Router) ConfirmShard(ctx context.Context, id uint64) error {
-	d := r.routes().shards[id]
-	if d == nil {
-		return nil
-	}
-	ctx, cancel := r.bounded(ctx)
-	defer cancel()
-	return r.confirm(ctx, d)
-}
-
 // confirmAll passes a read barrier on every shard.
 func (r *routing) confirmAll(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)

@@ -53,3 +53,8 @@ const (
 	// With a limit, the response has all entries if its count is within the limit.
 	Queue
 )
+
+// Range is Read for a range request without options.
+func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return r.Read(ctx, Query{Range: req})
+}

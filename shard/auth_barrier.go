@@ -210,13 +210,8 @@ func authorized(g *Precondition, kind Kind, payload []byte) (Kind, []byte) {
 	return kindAuthorized, slices.Concat(appendPrecondition(buf[:0], g), []byte{byte(kind)}, payload)
 }
 
-// EveryKey reports whether ok is true for every key attached to a lease on this replica. After Confirm, that covers all
-// earlier attachments. ok must not call the shard.
-func (d *Data) EveryKey(id int64, ok func(key []byte) bool) (every bool) {
-	return d.EveryKeyExcept(id, nil, ok)
-}
-
-// EveryKeyExcept reports whether ok is true for every local key of a lease, skipping the keys in except. See EveryKey.
+// EveryKeyExcept reports whether ok is true for every local key of a lease, skipping the keys in except.
+// After Confirm, that covers all earlier attachments. ok must not call the shard.
 func (d *Data) EveryKeyExcept(id int64, except keys.Set, ok func(key []byte) bool) (every bool) {
 	// Wait for any snapshot load, during which leases briefly appear to have no keys.
 	d.reloading.RLock()

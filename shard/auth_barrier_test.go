@@ -137,7 +137,7 @@ func TestKeysOfALeaseAreThereDuringReload(t *testing.T) {
 			}
 			go func() {
 				defer close(asked)
-				mine = nd.data.EveryKey(1, func([]byte) bool { return false })
+				mine = nd.data.EveryKeyExcept(1, nil, func([]byte) bool { return false })
 			}()
 			for range 10_000 {
 				runtime.Gosched()
@@ -161,7 +161,7 @@ func TestKeysOfALeaseWaitOnlyForReload(t *testing.T) {
 		nd.put(t, "other", 1)
 		d := nd.data
 		d.replica.Between(func() {
-			if d.EveryKey(1, func([]byte) bool { return false }) {
+			if d.EveryKeyExcept(1, nil, func([]byte) bool { return false }) {
 				t.Error("the lease's key was not checked")
 			}
 			d.staging.changed = func() {

@@ -60,7 +60,6 @@ func TestLoginStoresItsToken(t *testing.T) {
 	if _, stored := c.machine.Tokens().Use(token); !stored || token != "secret.1" {
 		t.Errorf("token %q, stored: %v", token, stored)
 	}
-
 }
 
 // enableAuth returns the requests that add root and the user u, and enable auth.

@@ -161,9 +161,9 @@ func TestSnapshotSaveTellsWorkFromFailure(t *testing.T) {
 		frozen          bool
 		want            error
 	}{
-		"the node prepares in silence": {before: 5 * time.Minute, between: 4 * time.Second},
-		"frozen before the first response":       {before: time.Hour, frozen: true, want: errNoAnswer},
-		"stalled during the transfer":            {between: time.Hour, want: errNoAnswer},
+		"the node prepares in silence":     {before: 5 * time.Minute, between: 4 * time.Second},
+		"frozen before the first response": {before: time.Hour, frozen: true, want: errNoAnswer},
+		"stalled during the transfer":      {between: time.Hour, want: errNoAnswer},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &scriptedNode{snapshot: func(send func(string), sleep func(time.Duration)) error {

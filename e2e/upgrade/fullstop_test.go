@@ -177,7 +177,7 @@ func TestFullStopWithADeadMember(t *testing.T) {
 	locks := &heldLocks{t: t}
 	for _, n := range c.Nodes[:2] {
 		client := harness.Dial(t, n.Client)
-		defer client.Close()
+		t.Cleanup(func() { _ = client.Close() })
 		locks.clients = append(locks.clients, client)
 	}
 	locks.check(c.ctx, len(locks.clients))

@@ -107,6 +107,6 @@ func (s Service) dismissDead(ctx context.Context, id uint64) error {
 			return err
 		}
 		return s.audit(ctx, "DeadMemberRemove", s.member.Roster.Name(id), []slog.Attr{slog.Duration("silent", s.member.silence.of(id))},
-			func() error { return s.DismissMember(ctx, id, false, state.Cluster.Members) })
+			func() error { return s.Cluster.RemoveMember(ctx, id, false, state.Cluster.Members) })
 	})
 }

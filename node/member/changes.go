@@ -67,7 +67,7 @@ func (s Service) UpdateMember(ctx context.Context, id uint64, peerURLs []string)
 		if urlTaken(state, id, peerURLs) {
 			return system.ErrPeerURLExists
 		}
-		return s.UpdateValidatedMember(ctx, id, peerURLs, state.Cluster.Members)
+		return s.Cluster.UpdateMember(ctx, id, peerURLs, state.Cluster.Members)
 	})
 }
 
@@ -116,7 +116,7 @@ func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 		case m.Replaced || !m.Started() || state.Excludes(m.Name):
 			return nil
 		}
-		return s.DismissMember(ctx, id, true, state.Cluster.Members)
+		return s.Cluster.RemoveMember(ctx, id, true, state.Cluster.Members)
 	})
 	if err != nil {
 		return err

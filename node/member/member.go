@@ -63,7 +63,7 @@ type Member struct {
 	log *slog.Logger
 	// restarted says that an earlier start initialized the data directory.
 	restarted bool
-	// storedCluster says that the state store had the cluster ID at startup.
+	// storedCluster says that the state store had the cluster ID, and a version that this binary serves, at startup.
 	storedCluster bool
 	relay         *relay.Network
 	syncer        *raft.Syncer

@@ -322,7 +322,7 @@ func (*Query_FeedPoll) isQuery_Query() {}
 
 func (*Query_ScopedBarrier) isQuery_Query() {}
 
-// Scope is a contract.Scope.
+// Scope is a shard.Scope.
 type Scope struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         int64                  `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`

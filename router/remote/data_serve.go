@@ -141,13 +141,9 @@ func serveCommitBound(d *shard.Data, _ *reader) action {
 }
 
 func serveFingerprint(d *shard.Data, r *reader) action {
-	return fingerprinted(d.Fingerprint, r)
-}
-
-func fingerprinted(hash func(ctx context.Context, rev, floor int64) (shard.Fingerprint, error), r *reader) action {
 	rev, floor := r.varint(), r.varint()
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		f, err := hash(ctx, rev, floor)
+		f, err := d.Fingerprint(ctx, rev, floor)
 		dst = binary.AppendVarint(binary.AppendVarint(dst, f.Rev), f.Floor)
 		return binary.AppendUvarint(dst, uint64(f.Sum)), err
 	}

@@ -107,7 +107,6 @@ type sender struct {
 	at        time.Time
 	cores     int
 	condition Condition
-	complete  bool
 }
 
 // Shard returns the report with the highest term on a shard, however old it is.
@@ -158,7 +157,7 @@ func (b *Board) post(r *Report) {
 		b.shards, b.nodes = make(map[uint64]Shard), make(map[uint64]sender)
 	}
 	now := time.Now()
-	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), condition: conditionOf(r), complete: r.GetComplete()}
+	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), condition: conditionOf(r)}
 	b.shortage.Store(b.anyShortLocked())
 	led := make(map[uint64]bool, len(r.GetShards()))
 	for _, s := range r.GetShards() {

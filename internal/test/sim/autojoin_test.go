@@ -202,10 +202,10 @@ func TestFirstTwoRemovalsDoNotRace(t *testing.T) {
 	runFleet(t, autoOptions(2), func(t *testing.T, f *fleet) {
 		t.Helper()
 		cluster := f.c.at(1).cluster
-		if err := cluster.DismissMember(t.Context(), 2, true, 0); err != nil {
+		if err := cluster.RemoveMember(t.Context(), 2, true, 0); err != nil {
 			t.Fatal(err)
 		}
-		if err := cluster.DismissMember(t.Context(), 1, true, 0); !errors.Is(err, system.ErrMembersChanged) {
+		if err := cluster.RemoveMember(t.Context(), 1, true, 0); !errors.Is(err, system.ErrMembersChanged) {
 			t.Errorf("the second removal: %v", err)
 		}
 	})

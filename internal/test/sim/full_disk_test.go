@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/router"
@@ -38,7 +39,7 @@ func (c *cluster) wantPaused(node uint64, key string) {
 func (p *process) wantNoSpace(key string) {
 	c := p.node.c
 	c.tb.Helper()
-	if _, err := p.router.Put(c.ctx, &pb.PutRequest{Key: []byte(key)}); !errors.Is(err, router.ErrNoSpace) {
+	if _, err := direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: []byte(key)}); !errors.Is(err, router.ErrNoSpace) {
 		c.tb.Fatalf("put through node %d: %v", p.node.id, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
@@ -172,11 +173,11 @@ func rejected(err error) bool {
 func send(ctx context.Context, p *process, req proto.Message) (proto.Message, error) {
 	switch r := req.(type) {
 	case *pb.PutRequest:
-		return p.router.Put(ctx, r)
+		return direct.To(p.router).Put(ctx, r)
 	case *pb.DeleteRangeRequest:
-		return p.router.DeleteRange(ctx, r)
+		return direct.To(p.router).DeleteRange(ctx, r)
 	case *pb.TxnRequest:
-		return p.router.Txn(ctx, r)
+		return direct.To(p.router).Txn(ctx, r)
 	case *pb.RangeRequest:
 		return p.router.Range(ctx, r)
 	case *pb.CompactionRequest:

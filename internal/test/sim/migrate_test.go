@@ -31,6 +31,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/backup/etcdsnapshot"
 	"github.com/latchkey-db/latchkey/cmd/command/migrate"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -271,7 +272,7 @@ func TestMigrationWaitsForADelayedWrite(t *testing.T) {
 		p := c.node(2)
 		write := meanwhile(func() (*pb.PutResponse, error) {
 			time.Sleep(callTimeout - time.Second)
-			return p.router.Put(m.ctx, &pb.PutRequest{Key: []byte("a")})
+			return direct.To(p.router).Put(m.ctx, &pb.PutRequest{Key: []byte("a")})
 		})
 		m.must(nil, m.run(func() {
 			m.partitioned.Store(true)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -100,7 +101,7 @@ func TestCaughtUpWatchOfAnIdleShard(t *testing.T) {
 		for range 200 {
 			last = c.node(1).put(t, "a/x", "1")
 			nothing := &pb.TxnRequest{Success: []*pb.RequestOp{wrapDelete(&pb.DeleteRangeRequest{Key: []byte("b/none")})}}
-			if _, err := c.node(1).router.Txn(t.Context(), nothing); err != nil {
+			if _, err := direct.To(c.node(1).router).Txn(t.Context(), nothing); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -165,7 +166,7 @@ func TestRetainedRevisionsChangedSomething(t *testing.T) {
 		for i := range 10 {
 			p.put(t, string("abcd"[i%4])+"/1", "1")
 			for range 30 {
-				if _, err := p.router.Txn(t.Context(), missing); err != nil {
+				if _, err := direct.To(p.router).Txn(t.Context(), missing); err != nil {
 					t.Fatal(err)
 				}
 			}

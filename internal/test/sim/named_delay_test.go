@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/router"
@@ -141,7 +142,7 @@ func TestLeaseDoesNotRenewItsNeighbour(t *testing.T) {
 				if !userFirst {
 					one.grant(c.tb, own, 2)
 				}
-				if _, err := one.router.Put(one.as(c.tb, auth.Root), &pb.PutRequest{Key: []byte("b/secret"), Lease: roots}); err != nil {
+				if _, err := direct.To(one.router).Put(one.as(c.tb, auth.Root), &pb.PutRequest{Key: []byte("b/secret"), Lease: roots}); err != nil {
 					c.tb.Fatal(err)
 				}
 				one.keepAlive(c.tb, "u", own, 5*time.Second)

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/router/layout"
 )
@@ -29,7 +30,7 @@ func TestStalledDiskLosesItsLeaderships(t *testing.T) {
 		c.slowDisk(1, time.Hour)
 		p, began := c.nodes[1].running(), time.Now()
 		for _, key := range []string{"a", "b", "c", "d"} {
-			if _, err := p.router.Put(c.ctx, &pb.PutRequest{Key: []byte(key)}); err != nil {
+			if _, err := direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: []byte(key)}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -96,7 +97,7 @@ func (c *cluster) loadDisks(length time.Duration, fault func()) (lastSlow time.D
 			return err
 		})
 		repeat(300*time.Millisecond, time.Minute, func() error {
-			_, err := p.router.Put(c.ctx, &pb.PutRequest{Key: key})
+			_, err := direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: key})
 			if err == nil {
 				_, err = p.router.Range(c.ctx, &pb.RangeRequest{Key: key})
 			}

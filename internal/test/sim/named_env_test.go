@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -48,7 +49,7 @@ func (c *cluster) node(id uint64) *process { return c.nodes[id-1].running() }
 
 func (p *process) put(tb testing.TB, key, value string) int64 {
 	tb.Helper()
-	resp, err := p.router.Put(tb.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+	resp, err := direct.To(p.router).Put(tb.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 	if err != nil {
 		tb.Fatalf("put %s at node %d: %v", key, p.node.id, err)
 	}
@@ -80,7 +81,7 @@ func (l *later[T]) wait() (T, error) {
 // putting puts a key while the test goes on.
 func (p *process) putting(ctx context.Context, key, value string) *later[*pb.PutResponse] {
 	return meanwhile(func() (*pb.PutResponse, error) {
-		return p.router.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+		return direct.To(p.router).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 	})
 }
 
@@ -216,7 +217,7 @@ func (p *process) revoke(tb testing.TB, id int64) {
 // attach puts a key that hangs on a lease.
 func (p *process) attach(tb testing.TB, key string, id int64) error {
 	tb.Helper()
-	_, err := p.router.Put(tb.Context(), &pb.PutRequest{Key: []byte(key), Lease: id})
+	_, err := direct.To(p.router).Put(tb.Context(), &pb.PutRequest{Key: []byte(key), Lease: id})
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 	raftpb "github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
@@ -121,7 +122,7 @@ func TestForwardBatchKeepsOutcomesApart(t *testing.T) {
 		synctest.Wait()
 		blocked := gate.putting(c.ctx, "b/x", "")
 		synctest.Wait()
-		if _, err := gate.router.Put(c.ctx, &pb.PutRequest{Key: []byte("b/absent"), IgnoreValue: true}); !errors.Is(err, mvcc.ErrKeyNotFound) {
+		if _, err := direct.To(gate.router).Put(c.ctx, &pb.PutRequest{Key: []byte("b/absent"), IgnoreValue: true}); !errors.Is(err, mvcc.ErrKeyNotFound) {
 			c.tb.Errorf("put without a value: %v", err)
 		}
 		gate.appliedOnce(c.tb, free)

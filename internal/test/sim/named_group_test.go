@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -88,7 +89,7 @@ func TestGroupChecksEachLeaseAfterReadBarriers(t *testing.T) {
 					one.enableUsers(t)
 					u, root := three.as(t, "u"), one.as(t, auth.Root)
 					heal := c.lag(behind, 3)
-					if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: tainted}); err != nil {
+					if _, err := direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: tainted}); err != nil {
 						t.Fatal(err)
 					}
 					time.AfterFunc(lag, heal)
@@ -118,7 +119,7 @@ func TestSlowShardOfALeaseDelaysOtherCallsOnce(t *testing.T) {
 		one.enableUsers(t)
 		u, root, store := three.as(t, "u"), one.as(t, auth.Root), three.router
 		time.AfterFunc(time.Second, c.lag(shardC, 3))
-		if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("c/x")}); err != nil {
+		if _, err := direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("c/x")}); err != nil {
 			t.Fatal(err)
 		}
 		const prompt = 40 * time.Millisecond

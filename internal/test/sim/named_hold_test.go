@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -19,7 +20,7 @@ func (c *cluster) unfinished(tb testing.TB, while time.Duration) int64 {
 		}
 		return interference{}
 	})
-	resp, err := c.node(1).router.Txn(tb.Context(), putBoth("1"))
+	resp, err := direct.To(c.node(1).router).Txn(tb.Context(), putBoth("1"))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -151,7 +152,7 @@ func TestReadBelowAHold(t *testing.T) {
 			return c.node(2).router.Range(t.Context(), &pb.RangeRequest{Key: []byte("b/"), RangeEnd: []byte("b0")})
 		})
 		time.Sleep(10 * time.Millisecond)
-		if _, err := p.router.Txn(t.Context(), putBoth("1")); err != nil {
+		if _, err := direct.To(p.router).Txn(t.Context(), putBoth("1")); err != nil {
 			t.Fatal(err)
 		}
 		p.put(t, "b/y", "y")
@@ -176,7 +177,7 @@ func TestViewIsOpenedBehindThePromise(t *testing.T) {
 	coordinated(t, func(c *cluster) {
 		t := c.tb
 		c.slowApply(2, shardB, 40*time.Millisecond)
-		resp, err := c.node(1).router.Txn(t.Context(), putBoth("1"))
+		resp, err := direct.To(c.node(1).router).Txn(t.Context(), putBoth("1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,7 +202,7 @@ func TestWatchesOfHeldKeys(t *testing.T) {
 		if at := other.heard(t, 1)[0].Kv.ModRevision; at != next {
 			t.Errorf("a watch of the other key heard of %d, expected %d", at, next)
 		}
-		if _, err := p.router.Txn(t.Context(), puts("a/z", "b/z")); err != nil {
+		if _, err := direct.To(p.router).Txn(t.Context(), puts("a/z", "b/z")); err != nil {
 			t.Fatal(err)
 		}
 		if heard := span.events(); len(heard) > 0 || !c.held("b/x") || !c.held("b/z") {

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/shard"
@@ -30,7 +31,7 @@ func (c *cluster) idleLease(ttl int64) int64 {
 
 func (p *process) deleteKey(tb testing.TB, key string) {
 	tb.Helper()
-	if _, err := p.router.DeleteRange(tb.Context(), &pb.DeleteRangeRequest{Key: []byte(key)}); err != nil {
+	if _, err := direct.To(p.router).DeleteRange(tb.Context(), &pb.DeleteRangeRequest{Key: []byte(key)}); err != nil {
 		tb.Fatal(err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // Committed transactions queue up while their participant is unreachable. Together they exceed
@@ -17,7 +19,7 @@ func TestLargeFinishesAreSplit(t *testing.T) {
 		for i := range count {
 			req := puts(fmt.Sprint("a/", i), fmt.Sprint("b/", i))
 			req.Success[1].GetRequestPut().Value = make([]byte, 1_400_000)
-			if _, err := c.node(1).router.Txn(c.tb.Context(), req); err != nil {
+			if _, err := direct.To(c.node(1).router).Txn(c.tb.Context(), req); err != nil {
 				c.tb.Fatal(err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
@@ -56,7 +57,7 @@ func TestLeaseEndsAtOneRevision(t *testing.T) {
 				from, at := c.node(uint64(1+c.rnd.IntN(nodes))), time.Duration(c.rnd.IntN(40))*time.Millisecond
 				puts = append(puts, meanwhile(func() (*pb.PutResponse, error) {
 					time.Sleep(at)
-					return from.router.Put(t.Context(), &pb.PutRequest{Key: []byte(key(i)), Lease: id})
+					return direct.To(from.router).Put(t.Context(), &pb.PutRequest{Key: []byte(key(i)), Lease: id})
 				}))
 			}
 			moved := meanwhile(func() (any, error) {
@@ -230,21 +231,21 @@ func TestRevocationIsJudgedWhereItApplies(t *testing.T) {
 		refused, revoked := 0, 0
 		for round, id := range c.leasesAt(shardC, testenv.Sized(30, 80)) {
 			one.grant(t, id, 1000)
-			if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("a/own"), Lease: id}); err != nil {
+			if _, err := direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("a/own"), Lease: id}); err != nil {
 				t.Fatal(err)
 			}
 			if round%2 == 0 { // the shard is known to have keys of it
-				if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id}); err != nil {
+				if _, err := direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id}); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := one.router.DeleteRange(root, &pb.DeleteRangeRequest{Key: []byte("b/secret")}); err != nil {
+				if _, err := direct.To(one.router).DeleteRange(root, &pb.DeleteRangeRequest{Key: []byte("b/secret")}); err != nil {
 					t.Fatal(err)
 				}
 			}
 			at := time.Duration(c.rnd.IntN(10_000)) * time.Microsecond
 			attached := meanwhile(func() (*pb.PutResponse, error) {
 				time.Sleep(at)
-				return one.router.Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id})
+				return direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id})
 			})
 			time.Sleep(time.Duration(c.rnd.IntN(10_000)) * time.Microsecond)
 			_, err := three.router.LeaseRevoke(u, &pb.LeaseRevokeRequest{ID: id})

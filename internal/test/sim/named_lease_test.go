@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -91,7 +92,7 @@ func lateRegistration(tb testing.TB, c *cluster, meanTime func()) {
 	c.node(1).grant(tb, id, 60)
 	c.slowRegistration(150 * time.Millisecond)
 	put := meanwhile(func() (*pb.PutResponse, error) {
-		return c.node(2).router.Put(tb.Context(), &pb.PutRequest{Key: []byte("b/x"), Lease: id})
+		return direct.To(c.node(2).router).Put(tb.Context(), &pb.PutRequest{Key: []byte("b/x"), Lease: id})
 	})
 	time.Sleep(10 * time.Millisecond)
 	began := time.Now()
@@ -114,13 +115,13 @@ func TestUnknownLeaseInTheOtherBranch(t *testing.T) {
 		t := c.tb
 		id := c.leaseAt(shardA)
 		put := wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: id})
-		resp, err := c.node(2).router.Txn(t.Context(), &pb.TxnRequest{
+		resp, err := direct.To(c.node(2).router).Txn(t.Context(), &pb.TxnRequest{
 			Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/y")})}, Failure: []*pb.RequestOp{put},
 		})
 		if err != nil || !resp.Succeeded {
 			t.Errorf("%v, %v", resp, err)
 		}
-		if _, err := c.node(2).router.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{put}}); !errors.Is(err, mvcc.ErrLeaseNotFound) {
+		if _, err := direct.To(c.node(2).router).Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{put}}); !errors.Is(err, mvcc.ErrLeaseNotFound) {
 			t.Errorf("in the branch that is taken: %v", err)
 		}
 	})
@@ -136,7 +137,7 @@ func TestMarkerSeenThenLeaseUnknown(t *testing.T) {
 		c.place(shardB, c.nodes[1])
 		c.slowRegistration(50 * time.Millisecond)
 		txn := meanwhile(func() (*pb.TxnResponse, error) {
-			return c.node(2).router.Txn(t.Context(), &pb.TxnRequest{
+			return direct.To(c.node(2).router).Txn(t.Context(), &pb.TxnRequest{
 				Compare: []*pb.Compare{{Key: []byte("b/marker"), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}},
 				Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: id})},
 				// What does not write is no command.
@@ -173,7 +174,7 @@ func TestMarkerSeenThenTheOtherLeaseUnknown(t *testing.T) {
 				return interference{}
 			})
 			txn := meanwhile(func() (*pb.TxnResponse, error) {
-				return c.node(origin).router.Txn(t.Context(), &pb.TxnRequest{
+				return direct.To(c.node(origin).router).Txn(t.Context(), &pb.TxnRequest{
 					Compare: []*pb.Compare{{Key: []byte("b/marker"), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}},
 					Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: ids[0]})},
 					Failure: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: ids[1]})},
@@ -200,7 +201,7 @@ func TestUnknownLeasesOfBothBranches(t *testing.T) {
 		c.place(shardB, c.nodes[1])
 		ids := c.leasesAt(shardA, 2)
 		for origin := uint64(2); origin <= 3; origin++ {
-			_, err := c.node(origin).router.Txn(t.Context(), &pb.TxnRequest{
+			_, err := direct.To(c.node(origin).router).Txn(t.Context(), &pb.TxnRequest{
 				Compare: []*pb.Compare{{Key: []byte("b/marker"), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}},
 				Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: ids[0]})},
 				Failure: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/x"), Lease: ids[1]})},

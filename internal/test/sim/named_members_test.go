@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -54,7 +55,7 @@ func TestLeavingNodeHandsOverWhenItStartsAgain(t *testing.T) {
 		p := one.running()
 		ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
 		defer cancel()
-		if err := p.cluster.RemoveMember(ctx, three.id, p.cluster.State().Cluster.Members); err != nil {
+		if err := p.cluster.RemoveMember(ctx, three.id, false, p.cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("a data shard lets go of the node", func() bool {
@@ -97,7 +98,7 @@ func TestSystemShardLetsGoLast(t *testing.T) {
 		last := c.shards()[len(c.shards())-1]
 		// Who follows in one data shard does not count as live, so that it keeps its members.
 		c.setInterfere(func(k call) interference { return interference{refuse: k.name == "Applied" && k.shard == last} })
-		if err := p.cluster.RemoveMember(t.Context(), three.id, p.cluster.State().Cluster.Members); err != nil {
+		if err := p.cluster.RemoveMember(t.Context(), three.id, false, p.cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		votes := func(id uint64) bool {
@@ -149,7 +150,7 @@ func TestLostReplicasDoNotReturn(t *testing.T) {
 			return n
 		}
 		remove := func(n *node) {
-			if err := p.cluster.RemoveMember(t.Context(), n.id, p.cluster.State().Cluster.Members); err != nil {
+			if err := p.cluster.RemoveMember(t.Context(), n.id, false, p.cluster.State().Cluster.Members); err != nil {
 				t.Fatal(err)
 			}
 			c.eventually("the member is removed", func() bool { return p.cluster.State().Removed[n.id].ID != 0 })
@@ -211,11 +212,11 @@ func TestMemberComesBackToOthers(t *testing.T) {
 			through = n
 			c.eventually("a member is removed", func() bool {
 				p := through.running()
-				_ = p.cluster.RemoveMember(t.Context(), old.id, p.cluster.State().Cluster.Members) // judged anew
+				_ = p.cluster.RemoveMember(t.Context(), old.id, false, p.cluster.State().Cluster.Members) // judged anew
 				return p.cluster.State().Removed[old.id].ID != 0
 			})
 		}
-		if _, err := through.running().router.Put(t.Context(), &pb.PutRequest{Key: []byte("a"), Value: []byte("of others")}); err != nil {
+		if _, err := direct.To(through.running().router).Put(t.Context(), &pb.PutRequest{Key: []byte("a"), Value: []byte("of others")}); err != nil {
 			t.Fatal(err)
 		}
 		if err := three.restart(c.ctx); err != nil {
@@ -246,7 +247,7 @@ func TestWhoHoldsNothingServesNobody(t *testing.T) {
 			return q != nil && len(q.cluster.State().Nodes) == 4
 		})
 		c.net.setDecide(func(_ link, system bool, _ *raftpb.Message) fate { return fate{lose: !system} }) // no shard lets go of it
-		if err := p.cluster.RemoveMember(t.Context(), n.id, p.cluster.State().Cluster.Members); err != nil {
+		if err := p.cluster.RemoveMember(t.Context(), n.id, false, p.cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		c.eventually("the node hears that it is being removed", func() bool {

@@ -201,7 +201,7 @@ func TestRemovedMembersAreDrainedFirst(t *testing.T) {
 		c.place(1, c.nodes[5])
 		c.putAtLeader(shardA, "a/1")
 		for _, id := range []uint64{1, 2} {
-			if err := c.node(6).cluster.RemoveMember(c.ctx, id, 0); err != nil {
+			if err := c.node(6).cluster.RemoveMember(c.ctx, id, false, c.node(6).cluster.State().Cluster.Members); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -220,7 +220,7 @@ func TestMemberJoinsWhileAnotherIsDrained(t *testing.T) {
 	copysets(t, 4, func(c *cluster) {
 		c.place(1, c.nodes[3])
 		c.putAtLeader(shardA, "a/1")
-		if err := c.node(4).cluster.RemoveMember(c.ctx, 3, 0); err != nil {
+		if err := c.node(4).cluster.RemoveMember(c.ctx, 3, false, c.node(4).cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		urls := []string{"peer-new"}
@@ -248,7 +248,7 @@ func TestRemovalDoesNotWaitForAnother(t *testing.T) {
 			c.place(1, c.nodes[5])
 			c.putAtLeader(shardA, "a/1")
 			for _, id := range []uint64{tc.waiting, tc.drained} {
-				if err := c.node(6).cluster.RemoveMember(c.ctx, id, 0); err != nil {
+				if err := c.node(6).cluster.RemoveMember(c.ctx, id, false, c.node(6).cluster.State().Cluster.Members); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -268,7 +268,7 @@ func TestLeavingReplicaYieldsToALeavingNode(t *testing.T) {
 		heal := c.drop(shardA, func(_ link, m *raftpb.Message) bool { return m.Type == raftpb.TimeoutNow })
 		c.startMove(shardA, 1, 2)
 		c.awaitRecord(shardA, "the old replica is leaving", func(h system.ShardRecord) bool { return h.Leaving != 0 })
-		if err := c.node(3).cluster.RemoveMember(c.ctx, 2, 0); err != nil {
+		if err := c.node(3).cluster.RemoveMember(c.ctx, 2, false, c.node(3).cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(c.options.timeout())
@@ -291,7 +291,7 @@ func TestLeavingReplicaYieldsPastADeadVoter(t *testing.T) {
 		c.startMove(shardA, 1, 4)
 		c.awaitRecord(shardA, "the old replica is leaving", func(h system.ShardRecord) bool { return h.Leaving != 0 })
 		for _, id := range []uint64{2, 3} {
-			if err := c.node(7).cluster.RemoveMember(c.ctx, id, 0); err != nil {
+			if err := c.node(7).cluster.RemoveMember(c.ctx, id, false, c.node(7).cluster.State().Cluster.Members); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // Node 1 asks for the number of a put, and the answer is under way for long. Meanwhile
@@ -154,7 +155,7 @@ func TestNumberOfWhatChangesNothing(t *testing.T) {
 		nothing := &pb.TxnRequest{Success: []*pb.RequestOp{wrapDelete(&pb.DeleteRangeRequest{Key: []byte("b/none")})}}
 		last := c.node(2).put(t, "a/x", "1")
 		for range 2 {
-			resp, err := c.node(3).router.Txn(t.Context(), nothing)
+			resp, err := direct.To(c.node(3).router).Txn(t.Context(), nothing)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -297,7 +298,7 @@ func TestTwoOracles(t *testing.T) {
 			newer := c.node(3).put(t, "c/x", "1")
 			two := c.node(1).cluster.Replica().Serving() != 0
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			resp, err := c.node(1).router.Put(ctx, &pb.PutRequest{Key: []byte("a/x"), Value: []byte("2")})
+			resp, err := direct.To(c.node(1).router).Put(ctx, &pb.PutRequest{Key: []byte("a/x"), Value: []byte("2")})
 			cancel()
 			if err == nil && resp.Header.Revision <= newer {
 				t.Errorf("put at %d after one at %d", resp.Header.Revision, newer)
@@ -454,7 +455,7 @@ func TestNumbersOfWhatChangesNothing(t *testing.T) {
 		}
 		before := newest()
 		for range 20 {
-			resp, err := p.router.Txn(t.Context(), &pb.TxnRequest{
+			resp, err := direct.To(p.router).Txn(t.Context(), &pb.TxnRequest{
 				Compare: []*pb.Compare{{Key: []byte("b/there"), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
 				Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/there"), Lease: 1})},
 				Failure: []*pb.RequestOp{wrapRange(&pb.RangeRequest{Key: []byte("b/there")})},
@@ -462,7 +463,7 @@ func TestNumbersOfWhatChangesNothing(t *testing.T) {
 			if err != nil || resp.Succeeded || len(resp.Responses) != 1 || resp.Header.Revision < before {
 				t.Fatalf("%v, %v", resp, err)
 			}
-			deleted, err := p.router.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("c/none"), RangeEnd: []byte("c/nonf")})
+			deleted, err := direct.To(p.router).DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("c/none"), RangeEnd: []byte("c/nonf")})
 			if err != nil || deleted.Deleted != 0 || deleted.Header.Revision < before {
 				t.Fatalf("%v, %v", deleted, err)
 			}
@@ -486,10 +487,10 @@ func TestTransactionThatFailedBefore(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.slowApply(3, shardB, 200*time.Millisecond)
-		if _, err := c.node(1).router.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("b/there")}); err != nil {
+		if _, err := direct.To(c.node(1).router).DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("b/there")}); err != nil {
 			t.Fatal(err)
 		}
-		resp, err := c.node(3).router.Txn(t.Context(), &pb.TxnRequest{
+		resp, err := direct.To(c.node(3).router).Txn(t.Context(), &pb.TxnRequest{
 			Compare: []*pb.Compare{{Key: []byte("b/there"), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
 			Success: []*pb.RequestOp{wrapPut(&pb.PutRequest{Key: []byte("b/there"), Value: []byte("2")})},
 		})

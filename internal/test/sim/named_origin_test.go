@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/router/leader"
 )
@@ -159,7 +160,7 @@ func TestCallsWaitForALeader(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		put := meanwhile(func() (*pb.PutResponse, error) {
-			return r.Put(t.Context(), &pb.PutRequest{Key: []byte("a/1")})
+			return direct.To(r).Put(t.Context(), &pb.PutRequest{Key: []byte("a/1")})
 		})
 		time.Sleep(200 * time.Millisecond)
 		if asked := leaders.asked.Load(); asked > 5 {

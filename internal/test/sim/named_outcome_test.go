@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // A Prepare comes again in a later term of its shard, after the transaction was aborted there.
@@ -47,7 +49,7 @@ func TestMarkIsTheLowestOpenAttempt(t *testing.T) {
 		if !c.held("a/x") || c.held("b/x") {
 			c.unshown("it is not prepared at the home alone")
 		}
-		if _, err := c.node(1).router.Txn(t.Context(), puts("a/y", "b/y")); err != nil {
+		if _, err := direct.To(c.node(1).router).Txn(t.Context(), puts("a/y", "b/y")); err != nil {
 			t.Fatal(err)
 		}
 		resp, err := txn.wait()
@@ -91,12 +93,12 @@ func TestFinishIsRepeatedUntilItApplied(t *testing.T) {
 		c.script(func(k call, _ int) interference {
 			return interference{refuse: k.name == "Finish" && time.Since(began) < callTimeout+2*time.Second}
 		})
-		resp, err := c.node(1).router.Txn(t.Context(), putBoth("1"))
+		resp, err := direct.To(c.node(1).router).Txn(t.Context(), putBoth("1"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(callTimeout + time.Second)
-		if _, err := c.node(1).router.Txn(t.Context(), puts("a/0", "b/0")); err != nil {
+		if _, err := direct.To(c.node(1).router).Txn(t.Context(), puts("a/0", "b/0")); err != nil {
 			t.Fatal(err)
 		}
 		c.place(shardA, c.nodes[0])

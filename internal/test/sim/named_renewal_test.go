@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/shard"
@@ -71,7 +72,9 @@ func TestRenewalsPassUnrelatedCommands(t *testing.T) {
 		defer locks.Close()
 		resume := c.stopApply(1, 2, 3)
 		defer resume()
-		put := meanwhile(func() (*pb.PutResponse, error) { return p.router.Put(u, &pb.PutRequest{Key: []byte("a/k"), Lease: id}) })
+		put := meanwhile(func() (*pb.PutResponse, error) {
+			return direct.To(p.router).Put(u, &pb.PutRequest{Key: []byte("a/k"), Lease: id})
+		})
 		blocks(c.tb, "the put", put)
 		for range 10 {
 			if resp := must(c.tb, p.renewingLease(u, id)); resp.TTL != 3 {
@@ -101,11 +104,13 @@ func TestWaiterKeepsItsPlaceDuringABacklog(t *testing.T) {
 		}))
 		resume := c.stopApply(1, 2, 3)
 		defer resume()
-		blocks(c.tb, "the put", meanwhile(func() (*pb.PutResponse, error) { return p.router.Put(c.ctx, &pb.PutRequest{Key: []byte("a/k")}) }))
+		blocks(c.tb, "the put", meanwhile(func() (*pb.PutResponse, error) {
+			return direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: []byte("a/k")})
+		}))
 		time.Sleep(10 * time.Second)
 		resume()
 		blocks(c.tb, "the waiter", waiter)
-		if _, err := p.router.DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte(g.Key)}); err != nil {
+		if _, err := direct.To(p.router).DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte(g.Key)}); err != nil {
 			c.tb.Fatal(err)
 		}
 		must(c.tb, waiter)
@@ -227,11 +232,15 @@ func TestRenewalSeesAForbiddenKey(t *testing.T) {
 				resume()
 				return failureOf(renewal.wait())
 			}
-			err := renewAfter(func() (any, error) { return one.router.Put(root, &pb.PutRequest{Key: []byte(key), Lease: id}) })
+			err := renewAfter(func() (any, error) {
+				return direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte(key), Lease: id})
+			})
 			if !errors.Is(err, auth.ErrPermissionDenied) {
 				c.tb.Errorf("with %s: %v", key, err)
 			}
-			err = renewAfter(func() (any, error) { return one.router.DeleteRange(root, &pb.DeleteRangeRequest{Key: []byte(key)}) })
+			err = renewAfter(func() (any, error) {
+				return direct.To(one.router).DeleteRange(root, &pb.DeleteRangeRequest{Key: []byte(key)})
+			})
 			if err != nil {
 				c.tb.Errorf("after the deletion of %s: %v", key, err)
 			}
@@ -247,7 +256,7 @@ func TestLockRenewalWaitsForTheDeletionOfItsEntry(t *testing.T) {
 		defer locks.Close()
 		resume := c.stopApply(3)
 		defer resume()
-		if _, err := c.node(1).router.DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")}); err != nil {
+		if _, err := direct.To(c.node(1).router).DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")}); err != nil {
 			c.tb.Fatal(err)
 		}
 		renewal := blocks(c.tb, "the renewal", meanwhile(func() (any, error) { return locks.Renew(c.ctx, "a/lock", "c", g.Token, 0) }))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/placement/control"
 	"github.com/latchkey-db/latchkey/router"
@@ -450,7 +451,7 @@ func TestReshardsAndMembers(t *testing.T) {
 		learner.running().holdsKeys(t, 1)
 		// The removal cannot finish while nobody counts as live.
 		c.setInterfere(func(k call) interference { return interference{refuse: k.name == "Applied"} })
-		if err := p.cluster.RemoveMember(c.ctx, 3, 0); err != nil {
+		if err := p.cluster.RemoveMember(c.ctx, 3, false, p.cluster.State().Cluster.Members); err != nil {
 			t.Fatal(err)
 		}
 		p.merging("b/m").ends(control.ErrMembers)
@@ -533,7 +534,7 @@ func TestCopyKeepsItsHistory(t *testing.T) {
 		t, p := c.tb, c.node(1)
 		p.put(t, "b/x", "1")
 		o, resume := c.holdAt("copied keys", c.splitB)
-		if _, err := p.router.DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte("b/x")}); err != nil {
+		if _, err := direct.To(p.router).DeleteRange(c.ctx, &pb.DeleteRangeRequest{Key: []byte("b/x")}); err != nil {
 			t.Fatal(err)
 		}
 		rev := p.put(t, "b/y", "1")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -50,7 +51,7 @@ func TestStormOverTheSameKeys(t *testing.T) {
 						req.Success = append(req.Success, wrapPut(&pb.PutRequest{Key: []byte(name), Value: fmt.Append(nil, i, n)}))
 					}
 					asked := time.Now()
-					if _, err := p.router.Txn(t.Context(), req); err != nil {
+					if _, err := direct.To(p.router).Txn(t.Context(), req); err != nil {
 						t.Errorf("client %d of node %d, after %v: %v", i, p.node.id, time.Since(asked), err)
 					}
 					mu.Lock()

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
@@ -70,7 +71,7 @@ func absent(key string) *pb.Compare {
 
 // txn makes a transaction while the test goes on.
 func (p *process) txn(ctx context.Context, req *pb.TxnRequest) *later[*pb.TxnResponse] {
-	return meanwhile(func() (*pb.TxnResponse, error) { return p.router.Txn(ctx, req) })
+	return meanwhile(func() (*pb.TxnResponse, error) { return direct.To(p.router).Txn(ctx, req) })
 }
 
 // wholly checks that a/x and b/x have been written once, by one transaction, at a revision if that is not 0.

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -84,7 +85,7 @@ func lastRange(resp *pb.TxnResponse) *pb.RangeResponse {
 // wantSameAlone sends txn and then the range that it ends in, and compares the responses without their headers.
 func (p *process) wantSameAlone(name string, txn *pb.TxnRequest, req *pb.RangeRequest, wantErr error) {
 	c := p.node.c
-	resp, txnErr := p.router.Txn(c.ctx, txn)
+	resp, txnErr := direct.To(p.router).Txn(c.ctx, txn)
 	alone, err := p.router.Range(c.ctx, req)
 	if !errors.Is(txnErr, wantErr) || !errors.Is(err, wantErr) {
 		c.tb.Errorf("%s, %v: got %v in the transaction and %v alone, want %v", name, req, txnErr, err, wantErr)
@@ -188,7 +189,7 @@ func TestSkippedRevisionNeedsNoQuorum(t *testing.T) {
 		c.node(1).put(c.tb, "a/1", "1")
 		c.net.setDecide(func(link, bool, *raftpb.Message) fate { return fate{lose: true} })
 		c.eventually("a serializable transaction succeeds", func() bool {
-			_, err := c.node(1).router.Txn(c.ctx, elseOps(serializableAt("a/1", math.MaxInt64), serializableAt("a/1", 0)))
+			_, err := direct.To(c.node(1).router).Txn(c.ctx, elseOps(serializableAt("a/1", math.MaxInt64), serializableAt("a/1", 0)))
 			return err == nil
 		})
 	})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // A leader has been deposed and does not know it. The first that its successor does is to have a
@@ -46,7 +47,7 @@ func TestPromiseWaitsForAPrepare(t *testing.T) {
 	coordinated(t, func(c *cluster) {
 		t := c.tb
 		// From here on node 1 asks for no numbers without a name, and the oracle knows the leader.
-		if _, err := c.node(1).router.Txn(t.Context(), puts("a/y", "b/y")); err != nil {
+		if _, err := direct.To(c.node(1).router).Txn(t.Context(), puts("a/y", "b/y")); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
@@ -55,7 +56,7 @@ func TestPromiseWaitsForAPrepare(t *testing.T) {
 			}
 		}
 		c.slowApply(3, shardB, 30*time.Millisecond)
-		resp, err := c.node(1).router.Txn(t.Context(), putBoth("1"))
+		resp, err := direct.To(c.node(1).router).Txn(t.Context(), putBoth("1"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 )
 
 // abreast calls fn for the leases 1 to count, many at a time.
@@ -47,7 +49,7 @@ func (p *process) use(tb testing.TB, id int64, key string) *use {
 			}
 			put := time.Now()
 			u.slowestRenewal = max(u.slowestRenewal, put.Sub(began))
-			if _, err := p.router.Put(tb.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+			if _, err := direct.To(p.router).Put(tb.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
 				tb.Errorf("put: %v", err)
 			}
 			u.slowestPut = max(u.slowestPut, time.Since(put))

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -124,7 +125,7 @@ func TestLostRightsOverLeasesHold(t *testing.T) {
 						)
 						one.enableUsers(t)
 						one.grant(t, 7, 100)
-						if _, err := one.router.Put(one.as(t, auth.Root), &pb.PutRequest{Key: []byte("a/k"), Lease: 7}); err != nil {
+						if _, err := direct.To(one.router).Put(one.as(t, auth.Root), &pb.PutRequest{Key: []byte("a/k"), Lease: 7}); err != nil {
 							t.Fatal(err)
 						}
 						as := three.as(t, user)
@@ -208,12 +209,12 @@ func TestForeignKeysOfALeaseAreJudgedByWhatIsThere(t *testing.T) {
 			return err
 		},
 		"put": func(ctx context.Context, p *process, id int64) error {
-			_, err := p.router.Put(ctx, &pb.PutRequest{Key: []byte("a/own"), Lease: id})
+			_, err := direct.To(p.router).Put(ctx, &pb.PutRequest{Key: []byte("a/own"), Lease: id})
 			return err
 		},
 		"transaction": func(ctx context.Context, p *process, id int64) error {
 			put := &pb.PutRequest{Key: []byte("a/own"), Lease: id}
-			_, err := p.router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})
+			_, err := direct.To(p.router).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})
 			return err
 		},
 	}
@@ -229,7 +230,7 @@ func TestForeignKeysOfALeaseAreJudgedByWhatIsThere(t *testing.T) {
 					u := three.as(t, "u")
 					heal := c.lag(behind, 3)
 					root := one.as(t, auth.Root)
-					if _, err := one.router.Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id}); err != nil {
+					if _, err := direct.To(one.router).Put(root, &pb.PutRequest{Key: []byte("b/secret"), Lease: id}); err != nil {
 						t.Fatal(err)
 					}
 					used := meanwhile(func() (struct{}, error) { return struct{}{}, use(u, three, id) })

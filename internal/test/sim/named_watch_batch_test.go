@@ -9,6 +9,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -51,7 +52,9 @@ func TestPastEventsDoNotWaitOutAnOutage(t *testing.T) {
 				time.Sleep(time.Second)
 				c.net.setDecide(func(_ link, system bool, m *raftpb.Message) fate { return fate{lose: !system && m.ShardID == shardB} })
 				defer c.net.setDecide(nil)
-				stuck := meanwhile(func() (*pb.PutResponse, error) { return p.router.Put(c.ctx, &pb.PutRequest{Key: []byte("b/y")}) })
+				stuck := meanwhile(func() (*pb.PutResponse, error) {
+					return direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: []byte("b/y")})
+				})
 				time.Sleep(10 * time.Millisecond)
 				p.put(c.tb, "a/y", "v") // shard B cannot resolve this revision
 				g := p.router.NewWatchGroup()

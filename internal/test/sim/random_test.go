@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -52,7 +53,7 @@ func (w *workload) settle() int64 {
 			w.tb.Fatalf("leases are left: %v, %v", resp, err)
 		}
 	}
-	resp, err := w.c.alive()[0].router.Put(ctx, &pb.PutRequest{Key: []byte("z"), Value: []byte("the end")})
+	resp, err := direct.To(w.c.alive()[0].router).Put(ctx, &pb.PutRequest{Key: []byte("z"), Value: []byte("the end")})
 	if err != nil {
 		w.tb.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -31,7 +32,7 @@ func (p *process) readBy(ctx context.Context, kind int, req *pb.RangeRequest) (*
 	case 0:
 		return p.router.Range(ctx, req)
 	case 1:
-		resp, err := p.router.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: req}}}})
+		resp, err := direct.To(p.router).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: req}}}})
 		if err != nil {
 			return nil, err
 		}

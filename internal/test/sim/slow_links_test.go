@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -22,7 +23,7 @@ func TestNodeWithSlowLinksStopsLeading(t *testing.T) {
 			writing := meanwhile(func() (lastSlow time.Duration, err error) {
 				for ; err == nil && time.Since(began) < 12*time.Second; time.Sleep(50 * time.Millisecond) {
 					at := time.Now()
-					if _, err = p.router.Put(c.ctx, &pb.PutRequest{Key: []byte("a")}); time.Since(at) > oneWay {
+					if _, err = direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: []byte("a")}); time.Since(at) > oneWay {
 						lastSlow = time.Since(began)
 					}
 				}

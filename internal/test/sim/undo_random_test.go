@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/cmd/command/undo"
+	"github.com/latchkey-db/latchkey/internal/test/direct"
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
@@ -56,7 +57,7 @@ func (u *undoRun) set(rnd *rand.Rand, filter func(int) bool, value string, lease
 		}
 	}
 	u.insist(rnd, func(p *process) error {
-		resp, err := p.router.Txn(p.ctx, txn)
+		resp, err := direct.To(p.router).Txn(p.ctx, txn)
 		rev = resp.GetHeader().GetRevision()
 		return err
 	})
