@@ -57,7 +57,7 @@ func (s Status) String() string {
 // Renewal is the result of Renew.
 type Renewal struct {
 	Status Status
-	// CheckpointSeq identifies the latest checkpoint of an Checkpointed lease. Pass it to Fresh.
+	// CheckpointSeq identifies the latest checkpoint of a Checkpointed lease. Pass it to CheckpointCleared.
 	CheckpointSeq uint32
 }
 

@@ -17,7 +17,7 @@
 //	+---------> live <-----+      |
 //	|             | half the TTL without a renewal: CheckpointsDue
 //	|             v
-//	|           aged    the remaining time is checkpointed in the log
+//	|       checkpointed    the remaining time is checkpointed in the log
 //	|             | TTL elapsed: Due
 //	| Withdraw    v
 //	+--------- ending   renewals wait for the outcome
@@ -27,7 +27,7 @@
 //
 // After CheckpointsDue returns a lease, the next leader may find a checkpoint for it. A renewal must
 // then not be acknowledged until an entry that clears the checkpoint has applied. Renew
-// reports this condition, and Fresh ends it.
+// reports this condition, and CheckpointCleared ends it.
 //
 // This package is not a public API.
 package lease

@@ -133,7 +133,7 @@ func (s *Service) confirmEntries(found []deadlock.Deadlock) map[deadlock.EntryRe
 						defer mu.Unlock()
 						confirmed[p] = resp.Kvs[0]
 					}
-					return nil // what is not proved is looked for again
+					return nil // the next search retries an unconfirmed entry
 				})
 			}
 			_ = g.Wait()
@@ -157,7 +157,7 @@ func cycleError(d *deadlock.Deadlock, confirmed map[deadlock.EntryRef]*mvccpb.Ke
 	return e, true
 }
 
-// lasts reports whether a deadlock is there by what was told of waits later, too.
+// lasts reports whether a later report of waits still shows the deadlock.
 func lasts(d *deadlock.Deadlock, later []deadlock.Wait) bool {
 	clients := clientsOf([]deadlock.Deadlock{*d})
 	theirs := slices.DeleteFunc(slices.Clone(later), func(w deadlock.Wait) bool { return !slices.Contains(clients, w.Client) })
@@ -166,7 +166,7 @@ func lasts(d *deadlock.Deadlock, later []deadlock.Wait) bool {
 	})
 }
 
-// end has a waiter hear that it waits in a deadlock, unless its turn has come.
+// end fails a waiter with a deadlock error, unless its turn has come.
 func (tr *tracker) end(w *waiter, why *DeadlockError) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

@@ -8,34 +8,33 @@ import (
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 )
 
-// Peers are the other nodes of the cluster, whose callers wait there.
+// Peers are the other nodes of the cluster, which have waiters of their own.
 type Peers interface {
-	// Nodes names them.
+	// Nodes returns their IDs.
 	Nodes() []uint64
-	// Waits asks one of them for its Service.Waits. It returns when that is answered, or can't be
-	// any more.
+	// Waits calls Service.Waits on one of them. It returns when the response arrives, or can no longer arrive.
 	Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error)
 }
 
-// Bounds of a search. What lies behind them is not known to wait.
+// Bounds of a search. Clients beyond them are not known to wait.
 const (
-	// maxAsked is of how many clients a search asks.
+	// maxAsked is the number of clients that a search queries.
 	maxAsked = 1 << 14
-	// maxSteps is how many clients lie between two that wait for each other.
+	// maxSteps bounds the length of a chain of waiting clients.
 	maxSteps = 64
 )
 
-// search finds out what clients wait for, and so on.
+// search collects the waits of clients, transitively.
 type search struct {
 	s *Service
-	// nodes are those that have answered all that they were asked.
+	// nodes are the nodes that have responded to every request.
 	nodes []uint64
 	asked map[string]bool
 	waits []deadlock.Wait
 }
 
-// search returns a search over nodes. One that has not answered an earlier question yet is
-// not asked another: what waits there is not known until it is back.
+// search returns a search over nodes. It skips a node with an unanswered earlier request, whose waits stay unknown until
+// it responds.
 func (s *Service) search(nodes []uint64) *search {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,8 +42,7 @@ func (s *Service) search(nodes []uint64) *search {
 	return &search{s: s, nodes: nodes, asked: make(map[string]bool)}
 }
 
-// follow asks what clients wait for, and then for the clients in their way, until there is nobody
-// left to ask for.
+// follow queries the waits of clients, then those of the clients that block them, until no new client is found.
 func (q *search) follow(clients []string) {
 	for range maxSteps {
 		from := len(q.waits)
@@ -62,7 +60,7 @@ func (q *search) follow(clients []string) {
 	}
 }
 
-// unasked returns those clients that were not asked for yet, as far as the bound goes.
+// unasked returns the clients that have not been queried yet, up to maxAsked in all.
 func (q *search) unasked(clients []string) (rest []string) {
 	for _, client := range clients {
 		if !q.asked[client] && len(q.asked) < maxAsked {
@@ -110,7 +108,7 @@ func (q *search) ask(clients []string) {
 	q.nodes = answered
 }
 
-// asking notes whether a node has a question to answer.
+// asking records whether a request to a node is in flight.
 func (s *Service) asking(node uint64, asked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

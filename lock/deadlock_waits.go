@@ -9,12 +9,12 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
-// Bounds of what is told of waits. What is left out is told as a wait that may end, or as no
-// place in the way, so that no deadlock is seen that is none.
+// Bounds of a report of waits. Omitted waits are reported as one wait that may end, and omitted entries as not blocking,
+// so that truncation never shows a false deadlock.
 const (
-	// maxWaits is of how many waits of a client a node tells.
+	// maxWaits is the number of waits per client that a node reports.
 	maxWaits = 16
-	// maxBefore is how many places of a queue are told to be in the way of a wait: the oldest.
+	// maxBefore is the number of blocking entries that are reported per wait, oldest first.
 	maxBefore = 128
 	// maxResponse bounds the bytes of names and keys in a response, not counting those of its last client.
 	maxResponse = 4 << 20
@@ -56,8 +56,8 @@ func (s *Service) waitersOf(client string) []*waiter {
 	return slices.Clone(s.clients[client])
 }
 
-// Waits tells what clients wait for in calls on this node. It is what this node believes, which
-// may be late: who wants to rely on it proves that the places are there.
+// Waits returns the waits of clients in calls on this node. The result may be stale, so a caller that relies on it must
+// confirm that the entries exist.
 func (s *Service) Waits(clients []string) []deadlock.Wait {
 	var all []deadlock.Wait
 	size := 0
@@ -84,8 +84,7 @@ func bytesOf(w *deadlock.Wait) int {
 	return size
 }
 
-// wait tells what a waiter waits for. Where its turn has come, or the queue is not known, nothing is
-// in its way.
+// wait returns a waiter's wait. Nothing blocks it if its turn has come or the queue is unknown.
 func (tr *tracker) wait(w *waiter) deadlock.Wait {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -101,8 +100,8 @@ func (tr *tracker) wait(w *waiter) deadlock.Wait {
 	return wait
 }
 
-// before returns the places in the way of one that waits. Where it can't hold beside the holders, they
-// are: each of the others waits for them, too. mu must be held.
+// before returns the entries that block a waiter. If it is incompatible with the holders, it returns only those, because
+// all other waiters wait for them too. mu must be held.
 func (tr *tracker) before(e *queue.Key) (all []deadlock.Before) {
 	first := tr.queue.First()
 	for k := first; k != e && len(all) < maxBefore && (k.Holds || e.Compatible(first)); k = k.Next() {
@@ -124,7 +123,7 @@ func (s *Service) blockingClients() (clients []string, waiting bool) {
 	s.mu.Lock()
 	s.detecting = len(s.clients) > 0
 	waiting = s.detecting
-	// In no order, so that those beyond the bound are looked at another time.
+	// The order is random, so that trackers beyond the bound are examined another time.
 	for _, tr := range s.tracked {
 		if tr.seen {
 			trackers = append(trackers, tr)
@@ -144,8 +143,8 @@ func (s *Service) blockingClients() (clients []string, waiting bool) {
 	return clients, waiting
 }
 
-// ahead returns the clients of the holders: whoever waits can't end without one of them that stays, so
-// that every deadlock is found from there.
+// ahead returns the clients of the holders. A wait is blocked for ever only if one of the holders stays, so a search from
+// them finds every deadlock.
 func (tr *tracker) ahead() (clients []string) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

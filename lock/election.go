@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// Candidate is who campaigned for an election and leads.
+// Candidate is a candidate that has won an election.
 type Candidate struct {
 	EntryRef
 	Header *pb.ResponseHeader
@@ -56,8 +56,7 @@ func (s *Service) Proclaim(ctx context.Context, p EntryRef, value []byte) (*pb.R
 	})
 }
 
-// Resign gives the leadership up, or a place in the queue. To resign from a reign that is
-// over changes nothing.
+// Resign gives up the leadership or a queue entry. It changes nothing if that entry is already gone.
 func (s *Service) Resign(ctx context.Context, p EntryRef) (*pb.ResponseHeader, error) {
 	return s.remove(ctx, []byte(p.Key), &p.Token)
 }

@@ -135,8 +135,8 @@ func (t *ticket) recall(ctx context.Context) {
 	}
 }
 
-// maxConflicts is how often a try-lock retries a command that runs in steps, where every new key under the
-// prefix is a conflict. Then it enters the queue unconditionally, and leaves if it is blocked.
+// maxConflicts is how often a try-lock retries a command that runs in steps, for which every new key under the prefix is a
+// conflict. Then it enters the queue unconditionally, and leaves if it is blocked.
 const maxConflicts = 8
 
 // enqueue lists the attempt in its client's queue entry, which it creates if necessary.
@@ -159,7 +159,7 @@ func (t *ticket) enqueue(ctx context.Context) error {
 		if status == lockcmd.Stale {
 			conflicts++
 		}
-		// A plain key in the entry's place does not show in the queue, and conflicts for ever.
+		// A plain key with the entry's name does not show in the queue, and conflicts for ever.
 		if !t.try || conflicts > 1 {
 			if t.found, _, err = t.s.load(ctx, t.key); err != nil {
 				return err

@@ -2,7 +2,7 @@ package lock
 
 import "time"
 
-// Age returns how long ago a time was, by the clock of this node; 0 for none or one to come.
+// Age returns the time since at by this node's clock, or 0 if at is unset or in the future.
 func (s *Service) Age(at Epoch) time.Duration {
 	if at == 0 {
 		return 0
@@ -12,15 +12,14 @@ func (s *Service) Age(at Epoch) time.Duration {
 
 func epoch(t time.Time) Epoch { return Epoch(t.UnixMilli()) }
 
-// Life is what is told of a lease that has just been granted or renewed.
+// Life describes a lease that has just been granted or renewed.
 type Life struct {
 	TTL time.Duration
-	// Expires is when the lease ends if it is not renewed, at the earliest, by the clock of
-	// this node.
+	// Expires is the earliest time at which the lease expires without a renewal, by this node's clock.
 	Expires Epoch
 }
 
-// life returns that of a lease with a time to live in seconds, for which began was before.
+// life returns the Life of a lease with a TTL in seconds, whose grant or renewal was requested at began.
 func life(began time.Time, ttl int64) Life {
 	lives := time.Duration(ttl) * time.Second
 	return Life{TTL: lives, Expires: epoch(began.Add(lives))}

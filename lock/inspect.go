@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// Queue is who has a lock and who waits for it, at one revision.
+// Queue is a lock's holders and waiters at one revision.
 type Queue struct {
 	Name     string
 	Revision int64
@@ -34,13 +34,12 @@ func (q *Queue) noteLeftover(e *Standing) {
 	}
 }
 
-// Standing is a place and how it stands.
+// Standing is a queue entry with its value and position.
 type Standing struct {
 	EntryRef
 	Entry
 
-	// Holds says that the place has the lock, and Position how many are before it in the
-	// queue.
+	// Holds says that the entry has the lock. Position is the number of entries ahead of it.
 	Holds    bool
 	Position int
 
@@ -48,7 +47,7 @@ type Standing struct {
 	mod int64
 }
 
-// Holders returns those who have the lock.
+// Holders returns the entries that have the lock.
 func (q *Queue) Holders() []Standing {
 	n := 0
 	for n < len(q.Entries) && q.Entries[n].Holds {
@@ -57,10 +56,10 @@ func (q *Queue) Holders() []Standing {
 	return q.Entries[:n]
 }
 
-// Waiters returns those who wait, in order.
+// Waiters returns the waiting entries, in order.
 func (q *Queue) Waiters() []Standing { return q.Entries[len(q.Holders()):] }
 
-// Get returns who has a lock and who waits for it.
+// Get returns a lock's holders and waiters.
 func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 	if err := checkNames(name, ""); err != nil {
 		return nil, err
@@ -75,7 +74,7 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 	return q, nil
 }
 
-// Validate reports whether a token is that of a holder, and who the holders are.
+// Validate reports whether a token belongs to a holder, and returns the holders.
 func (s *Service) Validate(ctx context.Context, name string, token int64) (valid bool, holders []Standing, err error) {
 	if err := checkToken(name, "", token); err != nil {
 		return false, nil, err
@@ -87,13 +86,13 @@ func (s *Service) Validate(ctx context.Context, name string, token int64) (valid
 	return valid, slices.Clone(holders), err
 }
 
-// Remaining returns what the lease of a place has left, 0 if it is over.
+// Remaining returns the remaining TTL of an entry's lease, or 0 if it has expired or was revoked.
 func (s *Service) Remaining(ctx context.Context, p EntryRef) (time.Duration, error) {
 	left, _, err := s.remaining(ctx, p)
 	return left, err
 }
 
-// remaining is Remaining that tells whether the lease is there, be it in its last second.
+// remaining is like Remaining, but also reports whether the lease exists, which it may with less than a second left.
 func (s *Service) remaining(ctx context.Context, p EntryRef) (left time.Duration, there bool, err error) {
 	resp, err := s.store.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: p.Lease})
 	if err != nil {

@@ -14,16 +14,16 @@ import (
 // Nobody renews it.
 const DefaultTTL = 60
 
-// EntryRef is a caller's place in a queue.
+// EntryRef identifies a caller's queue entry.
 type EntryRef struct {
-	// Key is the key that the caller competes with, Lease what it is attached to.
+	// Key is the entry's key, and Lease the lease that it is attached to.
 	Key   string
 	Lease int64
-	// Token is the key's create revision: the fencing token of who has the lock.
+	// Token is the key's create revision, which is the holder's fencing token.
 	Token int64
 }
 
-// prefixOf returns what all keys of a name's queue begin with.
+// prefixOf returns the common prefix of the keys in a name's queue.
 func prefixOf(name []byte) string { return string(name) + "/" }
 
 // oldest is a request for the oldest key of a queue.
@@ -50,12 +50,12 @@ func withLease[T any](ctx context.Context, s *Service, key string, lease int64, 
 	return result, err
 }
 
-// find asks for the place's key.
+// find returns a request for the entry's key.
 func (p *EntryRef) find() *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(p.Key), KeysOnly: true}
 }
 
-// is reports whether an answer to find has the place.
+// is reports whether a response to find has the entry.
 func (p *EntryRef) is(resp *pb.RangeResponse) bool {
 	return len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.Token
 }

@@ -67,8 +67,8 @@ func (tr *tracker) restoreEntries(ctx context.Context) {
 	tr.signal()
 }
 
-// outlasts reports whether the tracker retries a read that a budget has refused. Only the first read of a queue that
-// is too large fails, so keys that others add later cost no waiter its place.
+// outlasts reports whether the tracker retries a read that a budget has refused. Only the first read of a queue that is
+// too large fails, so keys that others add later cost no waiter its position.
 func (tr *tracker) outlasts(err error) bool {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()

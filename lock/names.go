@@ -2,7 +2,7 @@ package lock
 
 import "github.com/latchkey-db/latchkey/internal/format/queue"
 
-// What a place says of itself, by the names that callers of this package know.
+// Aliases of the types that describe a queue entry, for this package's callers.
 type (
 	// Mode is queue.Mode.
 	Mode = queue.Mode
@@ -12,7 +12,7 @@ type (
 	Epoch = queue.Epoch
 )
 
-// The modes of a place.
+// The modes of a queue entry.
 const (
 	Exclusive = queue.Exclusive
 	Shared    = queue.Shared

@@ -165,7 +165,7 @@ func (r *Request) checkMode() error {
 	}
 }
 
-// checkNames judges the names that every call has.
+// checkNames validates the lock name and the client ID.
 func checkNames(name, client string) error {
 	switch {
 	case name == "":

@@ -11,14 +11,14 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// Session is a lease that locks share: with its end they end.
+// Session is a lease that several locks share. They end when it does.
 type Session struct {
 	Life
 
 	ID int64
 }
 
-// ErrNoSession is returned for a session that is not there any more.
+// ErrNoSession is returned for a session that no longer exists.
 var ErrNoSession = errors.New("lock: there is no such session")
 
 // OpenSession grants a session on the shard of the named lock, so that acquiring that lock involves no
@@ -60,7 +60,7 @@ func (s *Service) RenewSession(ctx context.Context, id int64) (*Session, error) 
 	return &Session{life(began, ttl), id}, nil
 }
 
-// CloseSession ends a session with all its locks and places in queues.
+// CloseSession revokes a session, and so deletes all its queue entries.
 func (s *Service) CloseSession(ctx context.Context, id int64) error {
 	_, err := s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 	return err

@@ -36,8 +36,8 @@ type tracker struct {
 	s *Service
 	// stop ends it. The service's mu is held.
 	stop context.CancelFunc
-	// users counts the waiters and queries, waiting the waiters, and named those whose clients have a name; seen says that
-	// there were such at the last look for deadlocks. The service's mu protects them.
+	// users counts the waiters and queries, waiting the waiters, and named the waiters with a client ID. seen says that
+	// there were such waiters at the last deadlock search. The service's mu protects them.
 	users, waiting, named int
 	seen                  bool
 	// idle ends a tracker without users, which counts for idleBytes meanwhile. The service's mu protects both.
@@ -59,12 +59,12 @@ type tracker struct {
 	// waiters are by key; protected by mu, with what follows. Two calls of one lease wait
 	// for one key.
 	waiters map[string][]*waiter
-	// positions is how many waiters want to know where they stand.
+	// positions counts the waiters that want position reports.
 	positions int
 	// No positions are reported before quietUntil. postponed is set if a report is due then.
 	quietUntil time.Time
 	postponed  bool
-	// queue is what this node knows of the queue at revision rev, nil while it is read.
+	// queue is this node's copy of the queue at revision rev. It is nil until the queue has been read.
 	queue *queue.Queue
 	rev   int64
 	// kvs are the entries at rev. It is nil if allKeys is set or there is no room. index is nil until a query needs it.
@@ -83,8 +83,8 @@ type tracker struct {
 type waiter struct {
 	key     string
 	created int64
-	// client is who waits, as it calls itself, and attempt names the call; both are empty for who
-	// has no part in deadlocks.
+	// client is the waiter's client ID, and attempt identifies the call. Both are empty for a waiter that is exempt from
+	// deadlock detection.
 	client, attempt string
 	// ownKey, unless it is empty, ends the wait with errOwnEntry if that key is ahead.
 	ownKey string
@@ -92,28 +92,25 @@ type waiter struct {
 	tr *tracker
 	// access is set by subscribe. Only the waiting call uses it.
 	access *keyspace.AccessCheck
-	// alone says that the waiter's turn comes when there is nothing before it, whatever
-	// the entries say of themselves.
+	// alone says that the waiter's turn comes only when no entry is ahead of it, whatever the entries' modes.
 	alone bool
-	// moved, unless it is nil, has room for the last position that the waiter was seen at:
-	// how many are before it.
+	// moved, unless it is nil, buffers the waiter's latest position.
 	moved chan Position
-	// soon, unless it is nil, has room for the word that only one is before the waiter, which it hears once.
+	// soon, unless it is nil, buffers one signal, which is sent once when only one entry is ahead of the waiter.
 	soon   chan struct{}
 	warned bool
-	// turn has room for the one thing that the waiter is told.
+	// turn buffers the waiter's only notification.
 	turn     chan turn
 	notified bool
 }
 
-// Position is how many were before a place at a revision.
+// Position is the number of entries that were ahead of an entry at a revision.
 type Position struct {
 	Before   int
 	Revision int64
 }
 
-// move tells the waiter where it stands, in place of what it has not looked at. The
-// tracker's mu must be held.
+// move sends the waiter its position, replacing one that it has not received yet. The tracker's mu must be held.
 func (w *waiter) move(p Position) {
 	select {
 	case <-w.moved:
@@ -122,8 +119,7 @@ func (w *waiter) move(p Position) {
 	w.moved <- p
 }
 
-// turn is what a waiter waits for: that it was its turn at revision rev, or why it need not
-// wait on.
+// turn is the outcome of a wait: the revision at which the waiter's turn came, or the error that ended the wait.
 type turn struct {
 	rev int64
 	err error
@@ -189,7 +185,7 @@ func (tr *tracker) checkWaiter(w *waiter) {
 	}
 }
 
-// run follows the queue until ctx ends. When it can't any more all who wait hear why.
+// run follows the queue until ctx ends or tracking fails. It then fails all waiters with the cause.
 func (tr *tracker) run(ctx context.Context) {
 	err := tr.track(ctx)
 	if cause := context.Cause(ctx); cause != nil { // before drop, which cancels ctx
@@ -236,8 +232,7 @@ func (tr *tracker) track(ctx context.Context) error {
 // trackFrom reads the queue as it is and follows it from there.
 func (tr *tracker) trackFrom(ctx context.Context, w router.Watchers) error {
 	end := keys.PrefixEnd([]byte(tr.prefix))
-	// The watcher is there before the queue is read: whatever the read does not show comes
-	// as an event.
+	// Add the watcher before reading the queue, so that every change that the read misses arrives as an event.
 	from := w.Add(only, mvcc.WatchOptions{Key: []byte(tr.prefix), End: end})
 	defer w.Remove(only)
 	filter := router.Queue
@@ -285,7 +280,7 @@ func (tr *tracker) follow(ctx context.Context, w router.Watchers) error {
 	return ctx.Err()
 }
 
-// load takes what the queue is at a revision.
+// load replaces the queue with the result of a read.
 func (tr *tracker) load(resp *pb.RangeResponse) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -315,14 +310,13 @@ func (tr *tracker) load(resp *pb.RangeResponse) {
 	tr.position()
 }
 
-// apply takes changes of the queue, in the order of revisions, and tells those of it whom
-// they concern: who stands first now, and who has gone.
+// apply applies events in revision order, and notifies the waiters whose turn has come or whose entry is gone.
 func (tr *tracker) apply(events []*mvccpb.Event) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	for _, ev := range events {
 		if ev.Kv.ModRevision <= tr.rev {
-			continue // the queue was read with it
+			continue // the read of the queue included this event
 		}
 		if !tr.allKeys {
 			ev = asEntryEvent(tr.prefix, ev)
@@ -349,7 +343,7 @@ func (tr *tracker) apply(events []*mvccpb.Event) {
 	tr.position()
 }
 
-// warn tells the second of the queue, once, that only one is before it. mu must be held.
+// warn signals the second entry's waiters, once, that only one entry is ahead of them. mu must be held.
 func (tr *tracker) warn() {
 	first := tr.queue.First()
 	if first == nil || first.Next() == nil {
@@ -380,7 +374,7 @@ func (tr *tracker) reportPostponed() {
 	}
 }
 
-// position tells those who want to know it where they stand. mu must be held.
+// position reports their positions to the waiters that want them. mu must be held.
 func (tr *tracker) position() {
 	if tr.positions == 0 {
 		tr.postponed = false

@@ -14,23 +14,22 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// EventKind says what has happened to a place.
+// EventKind says what has happened to a queue entry.
 type EventKind string
 
-// What happens in a queue.
+// The kinds of events.
 const (
-	// Queued places have just been made.
+	// Queued means that the entry was created.
 	Queued EventKind = "queued"
-	// Granted places have the lock from now on.
+	// Granted means that the entry has the lock from now on.
 	Granted EventKind = "granted"
-	// Released places had the lock, and are gone before their lease: their holder, or somebody by
-	// force, has released it.
+	// Released means that a holder's entry was deleted before its lease ended, by the holder or by force.
 	Released EventKind = "released"
-	// Expired places had the lock until their lease ended.
+	// Expired means that the entry had the lock until its lease ended.
 	Expired EventKind = "expired"
-	// Ended places had the lock, and are gone: nobody knows any more which of the two it was.
+	// Ended means that a holder's entry is gone, and it is no longer known whether it was released or expired.
 	Ended EventKind = "ended"
-	// Left places waited, and are gone.
+	// Left means that a waiter's entry is gone.
 	Left EventKind = "left"
 )
 
@@ -41,7 +40,7 @@ type Event struct {
 	Entry
 }
 
-// ErrCompacted is returned for a watch from a revision of which not all is known any more.
+// ErrCompacted is returned for a watch from a revision whose history is no longer complete.
 var ErrCompacted = errors.New("lock: the requested revision has been compacted")
 
 // Watch calls emit with a lock's events from revision from on, once per revision and in order, so that another watch can
@@ -100,16 +99,16 @@ func (s *Service) Watch(ctx context.Context, name string, from int64, emit func(
 	return err
 }
 
-// viewer makes events of a queue out of those of its keys.
+// viewer converts the events of a queue's keys into lock events.
 type viewer struct {
 	s      *Service
 	prefix string
 	queue  *queue.Queue
-	// entries are those that are there, by key.
+	// entries has the existing entries, by key.
 	entries map[string]Event
-	// known is the revision at which the watch began: what comes later is seen when it happens.
+	// known is the revision at which the watch began. Later events are seen as they happen.
 	known int64
-	// ends is when the leases of holders end at the earliest, by key, as far as that is known.
+	// ends has, by key, the earliest time at which a holder's lease can expire, if that is known.
 	ends map[string]time.Time
 	// sizes has the estimated memory of each entry, and bytes their sum.
 	sizes map[string]int64
@@ -134,8 +133,8 @@ func (v *viewer) retain(ctx context.Context, events []*mvccpb.Event) error {
 // and how long it waits until it asks again.
 const ttlCheckMargin = time.Second
 
-// learn asks for the leases of holders that may end soon, and returns when to do so again.
-// So who is gone before that was not gone with the lease.
+// learn reads the TTLs of the holders' leases that may expire soon, and returns the time until it should run again. An
+// entry that is deleted before its lease's earliest expiry has not expired.
 func (v *viewer) learn(ctx context.Context) time.Duration {
 	now, next := v.s.now(), progressInterval
 	for e := v.queue.First(); e != nil && e.Holds; e = e.Next() {
@@ -144,8 +143,7 @@ func (v *viewer) learn(ctx context.Context) time.Duration {
 		}
 		end, ok := v.ends[e.Name]
 		if !ok || end.Sub(now) <= ttlCheckMargin {
-			// What can't be asked is asked again. A lease that was never seen may have been gone
-			// with a release.
+			// A failed read is retried. A lease that was never seen may have been revoked by a release.
 			if left, there, err := v.s.remaining(ctx, v.entries[e.Name].EntryRef); err == nil && there {
 				end = now.Add(left)
 				v.ends[e.Name] = end
@@ -156,7 +154,7 @@ func (v *viewer) learn(ctx context.Context) time.Duration {
 	return next
 }
 
-// putEvents returns keys that are there as events.
+// putEvents converts existing keys into put events.
 func putEvents(kvs []*mvccpb.KeyValue) []*mvccpb.Event {
 	events := make([]*mvccpb.Event, len(kvs))
 	for i, kv := range kvs {
@@ -165,7 +163,7 @@ func putEvents(kvs []*mvccpb.KeyValue) []*mvccpb.Event {
 	return events
 }
 
-// seeAll sees events of any number of revisions.
+// seeAll calls see for each revision in events, and emits the results.
 func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, emit func(int64, []Event) error) error {
 	if err := v.retain(ctx, events); err != nil {
 		return err
@@ -185,7 +183,7 @@ func (v *viewer) seeAll(ctx context.Context, events []*mvccpb.Event, emit func(i
 	return nil
 }
 
-// see sees what changed in the queue by a revision, and returns what there is to tell of it.
+// see applies the queue's changes of one revision, and returns the resulting lock events.
 func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (out []Event) {
 	for _, ev := range events {
 		key := string(ev.Kv.Key)
@@ -222,9 +220,8 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (ou
 	return out
 }
 
-// gone returns what there is to tell of a place that was deleted by a revision. A lease that is
-// there, or can't have ended yet, did not take it along. One that is not there any more, though
-// it was when the watch asked last, has ended.
+// gone returns the event for an entry that was deleted at rev. A holder was released if its lease still exists or cannot
+// have expired yet. It has expired if its lease is gone, but existed when the watch last read it.
 func (v *viewer) gone(ctx context.Context, e *queue.Key, rev int64) Event {
 	p := v.entries[e.Name]
 	end, learned := v.ends[e.Name]

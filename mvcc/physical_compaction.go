@@ -16,7 +16,7 @@ type physicalCompactor struct {
 	// done is the compaction revision up to which CompactPhysically has finished and committed its work.
 	done atomic.Int64
 
-	// mu serializes CompactPhysically with other calls of CompactPhysically and with Reload. It guards the fields below.
+	// mu serializes calls of CompactPhysically and Reload. It guards the fields below.
 	mu sync.Mutex
 	// bound is the compaction revision that the current or last physical compaction works toward.
 	bound int64

@@ -30,7 +30,7 @@ type WatchOptions struct {
 	PrevValueLimit int
 	// NoPut and NoDelete leave out events of a kind.
 	NoPut, NoDelete bool
-	// SubRevisions requests the events' sub-revisions in WatchBatch.Places.
+	// SubRevisions requests the events' sub-revisions in WatchBatch.SubRevisions.
 	SubRevisions bool
 }
 
@@ -127,7 +127,7 @@ type queued struct {
 	// shared is nil for events from history.
 	shared *sharedEvents
 	events []*mvccpb.Event
-	// subs are the events' sub-revisions, if WatchOptions.Places is set.
+	// subs are the events' sub-revisions, if WatchOptions.SubRevisions is set.
 	subs  []uint32
 	bytes int
 }

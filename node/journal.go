@@ -15,23 +15,22 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// journalInterval is how often the journal reads who leads the data shards.
+// journalInterval is how often the journal reads the leaders of the data shards.
 const journalInterval = time.Second
 
 // outageReadings is the number of consecutive readings without a leader that count as an outage of a shard.
 const outageReadings = 5
 
-// leading is who leads a shard: node is 0 while nobody does.
+// leading is a shard's leader. node is 0 while there is none.
 type leading struct{ node, term uint64 }
 
-// journal logs what happens to the cluster as this node sees it: elections, nodes that
-// join, changes of users and roles, alarms. Of several changes between two readings it tells
-// what has become of them.
+// journal logs cluster events as this node sees them: elections, joins, changes of users and roles, and alarms. If several
+// changes happen between two readings, it logs only their net effect.
 type journal struct {
 	log *slog.Logger
-	// state returns the system shard's state, and what is closed when it changes.
+	// state returns the system shard's state, and a channel that is closed when it changes.
 	state func() (*system.State, <-chan struct{})
-	// leader returns who leads the system shard, and what ends when that changes.
+	// leader returns the system shard's leader, and a context that ends when it changes.
 	leader func() (leading, context.Context)
 	// data returns the nodes that lead the data shards, 0 for none, by shard.
 	data func() map[uint64]uint64
@@ -41,7 +40,7 @@ type journal struct {
 
 	life *lifetime.Lifetime
 
-	// What was seen last; only run uses it.
+	// The values of the last reading. Only run uses them.
 	seen    *system.State
 	led     leading
 	leaders map[uint64]uint64
@@ -49,7 +48,7 @@ type journal struct {
 	missed map[uint64]int
 }
 
-// openJournal returns the node's, which is not started.
+// openJournal returns the node's journal, which is not started yet.
 func (n *Node) openJournal() *journal {
 	return &journal{
 		log: n.log, self: n.cluster.MemberID(), state: n.cluster.Changes, leaderless: n.router.Leaderless,
@@ -82,7 +81,7 @@ func (j *journal) run(ctx context.Context) {
 		j.logLeader(led)
 		replaced := until.Done()
 		if until.Err() != nil {
-			replaced = nil // of a replica that has stopped there is no news
+			replaced = nil // a stopped replica reports no more changes
 		}
 		select {
 		case <-changed:
@@ -98,7 +97,7 @@ func (j *journal) run(ctx context.Context) {
 	}
 }
 
-// node returns what a log line says of a node; alarms of node 0 are the whole cluster's.
+// node returns the log attribute for a node. Alarms of node 0 apply to the whole cluster.
 func (j *journal) node(id uint64) slog.Attr {
 	if id == 0 {
 		return slog.String("node", "all")
@@ -118,8 +117,7 @@ func (j *journal) logLeader(led leading) {
 	}
 }
 
-// logData compares the leaders of data shards. One that is missed for a moment is not
-// told of.
+// logData logs changes of the data shards' leaders. It ignores a leader that is only briefly unknown.
 func (j *journal) logData(leaders map[uint64]uint64) {
 	was := j.leaders
 	j.leaders = maps.Clone(was)
@@ -172,7 +170,7 @@ func (j *journal) logState(state *system.State) {
 	was := j.seen
 	j.seen = state
 	if was == nil {
-		was = &system.State{Nodes: state.Nodes, Removed: state.Removed, Auth: state.Auth} // alarms that stand are told of
+		was = &system.State{Nodes: state.Nodes, Removed: state.Removed, Auth: state.Auth} // log the alarms that are already raised
 	}
 	if state == was {
 		return
@@ -238,7 +236,7 @@ func tell[R any](log *slog.Logger, what string, was, now map[string]R) {
 	}
 }
 
-// sayStarting logs who starts, before the node meets or waits for others.
+// sayStarting logs the node's identity, before it contacts or waits for other nodes.
 func (n *Node) sayStarting(o *Options) error {
 	c, id := o.Config, n.dir.Identity()
 	attrs := []slog.Attr{
@@ -252,7 +250,7 @@ func (n *Node) sayStarting(o *Options) error {
 	return nil
 }
 
-// sayServing logs that clients are served, and where.
+// sayServing logs the addresses on which clients are served.
 func (n *Node) sayServing() {
 	var at []string
 	for _, a := range n.Addrs() {

@@ -54,12 +54,12 @@ func (m maintenance) OwnKey() []byte {
 	return key
 }
 
-// Status tells the node's places in the data shards' logs, added up. The sums of two nodes
-// with the same shards can be compared: one that lags in any log has the lower one.
+// Status reports the sums of the node's indexes in the data shards' logs. The sums of two nodes with the same shards are
+// comparable: a node that lags in any log has the lower one.
 func (m maintenance) Status() api.NodeStatus {
 	var status api.NodeStatus
 	for _, r := range m.node.replicas.Own() {
-		// The applied index first, which the committed one is then not below.
+		// Read the applied index first, so that the committed index is not below it.
 		status.RaftAppliedIndex += r.Applied()
 		status.RaftIndex += r.Committed()
 	}

@@ -124,8 +124,7 @@ func (n *Node) closeState() error {
 // fail before the node gives up on its disk.
 const maxStateFailures = 10
 
-// stateFailed is told of each failure to write the state in the background. Pebble
-// tries again at once, and for ever.
+// stateFailed is called for each failed background write of the state. Pebble retries at once, and for ever.
 func (n *Node) stateFailed(err error) {
 	switch n.stateFailures.Add(1) {
 	case 1:
@@ -135,13 +134,13 @@ func (n *Node) stateFailed(err error) {
 	}
 }
 
-// damaged says what to do where the state can't be read.
+// damaged is the advice for a state that cannot be read.
 const damaged = "check the disk, " + datadir.Lost
 
 // errDamaged is returned for a state that can't be read.
 var errDamaged = errors.New("data is damaged")
 
-// stateDamaged is told of each part of the state whose checksum is wrong.
+// stateDamaged is called for each part of the state whose checksum is wrong.
 func (n *Node) stateDamaged(i pebble.DataCorruptionInfo) { n.fail(n.damage(i.Details)) }
 
 // damage says what to do about a state that can't be read. Details that Pebble puts on
@@ -165,7 +164,7 @@ func (n *Node) explain(err error) error {
 	return err
 }
 
-// stateFlushed is told of each attempt to write a memtable.
+// stateFlushed is called after each attempt to write a memtable.
 func (n *Node) stateFlushed(i pebble.FlushInfo) {
 	if i.Err == nil {
 		n.stateFailures.Store(0)

@@ -15,11 +15,12 @@ import (
 // errNotPassed means that a renewal by LeaseRenewAhead is still unconfirmed: no later proposal of its leader has been applied.
 var errNotPassed = errors.New("no later proposal has been applied")
 
-// LeaseRenewAhead renews a lease, and prepares a read of key that needs no round trip. The key's shard needs a local replica.
-// If that shard also owns the lease, its leader's next proposal confirms the renewal in place of a read barrier.
+// LeaseRenewAhead renews a lease, and prepares a read of key that needs no round trip. The key's shard needs a local
+// replica. If that shard also owns the lease, its leader's next proposal confirms the renewal in place of a read barrier.
 //
-// A ttl of 0 means that the caller must renew as usual. The returned function, proved, returns a nil response until the replica
-// has applied such a proposal. Afterwards it reads like RangeInShard, and sees every change acknowledged before the renewal.
+// A ttl of 0 means that the caller must renew as usual. The returned function, proved, returns a nil response until the
+// replica has applied such a proposal. Afterwards it reads with InShard consistency, and sees every change acknowledged
+// before the renewal.
 func (r *Router) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (
 	ttl int64, proved func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), err error,
 ) {

@@ -25,7 +25,7 @@ type readRequest struct {
 	queue bool
 	// valuePrefix, if set, lets the range omit the values that do not begin with it or have no lease.
 	valuePrefix []byte
-	// scope, if set, makes the read barrier of a InShard read wait only for the commands that affect one renewal.
+	// scope, if set, makes the read barrier of an InShard read wait only for the commands that affect one renewal.
 	scope *shard.Scope
 	txn   *pb.TxnRequest
 }

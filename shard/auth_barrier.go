@@ -65,7 +65,7 @@ func authBarrierKey(prefix []byte) []byte {
 
 var errBadAuthBarrier = errors.New("malformed auth epoch barrier")
 
-// encodeAuthBarrier encodes a AuthBarrier for both Pebble and the log.
+// encodeAuthBarrier encodes an AuthBarrier for both Pebble and the log.
 func encodeAuthBarrier(f AuthBarrier) []byte {
 	closed := byte(0)
 	if f.Closed {

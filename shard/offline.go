@@ -69,10 +69,10 @@ type Torn struct {
 	ShardID uint64
 }
 
-// Resolution is the result of Settle.
+// Resolution is the result of ResolveTransactions.
 type Resolution struct {
-	// Finished counts the committed transactions that Settle applied, once per participant. Dropped counts the transactions
-	// that Settle aborted because no shard had committed them.
+	// Finished counts the committed transactions that were applied, once per participant. Dropped counts the transactions
+	// that were aborted because no shard had committed them.
 	Finished, Dropped int
 	Torn              []Torn
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxRevision leaves revisions for what comes.
+	// maxRevision leaves room for future revisions.
 	maxRevision = 1 << 62
 	// maxTTL is the longest time to live of a lease in etcd, in seconds.
 	maxTTL = 9_000_000_000
@@ -26,7 +26,7 @@ const (
 	newestMajor, newestMinor = 3, 7
 )
 
-// contents are what a snapshot holds, of keys where they are.
+// contents is what a snapshot holds. For keys, it has only the locations of their records.
 type contents struct {
 	summary backup.Summary
 	// keys has the offset and size of each key's latest record, or an empty value if the key was deleted.
@@ -122,12 +122,12 @@ func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", backup.ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// revision is of a change: the store's, and its place among the changes of that.
+// revision identifies a change: the store's revision, and the change's index within it.
 type revision struct{ main, sub int64 }
 
 const (
 	revisionBytes = 17
-	tombstone     = 't' // behind the revision at which a key was deleted
+	tombstone     = 't' // follows the revision at which a key was deleted
 )
 
 // key is what the bucket of keys has a record under.
@@ -151,7 +151,7 @@ func parseRevision(b []byte) (r revision, deleted bool, err error) {
 	return r, deleted, nil
 }
 
-// key takes note of a change of a key. They come in the order of revisions.
+// key records a change of a key. Changes arrive in revision order.
 func (c *contents) key(k, v []byte, offset uint64) error {
 	r, deleted, err := parseRevision(k)
 	if err != nil {
@@ -223,8 +223,7 @@ func (c *contents) role(k, v []byte) error {
 	return nil
 }
 
-// meta takes note of compactions: what was compacted may have been all that happened at its
-// revision.
+// meta records compactions, because a compaction may have removed every change of its revision.
 func (c *contents) meta(k, v []byte) error {
 	if name := string(k); name != "scheduledCompactRev" && name != "finishedCompactRev" {
 		return nil

@@ -11,14 +11,14 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
-// What bbolt's pages look like. Numbers are in the order of the machine's bytes.
+// The layout of bbolt's pages. Integers have the machine's byte order.
 const (
 	headBytes    = 16 // id (8), flags (2), count (2), overflow (4)
 	elementBytes = 16 // of a branch: pos (4), key size (4), page (8); of a leaf: flags (4), pos (4), key size (4), value size (4)
 	branchFlag   = 1
 	leafFlag     = 2
 	bucketFlag   = 1  // of an element of a leaf
-	bucketBytes  = 16 // root page (8), sequence (8); a bucket whose root is 0 has its one page behind that
+	bucketBytes  = 16 // root page (8), sequence (8); a bucket whose root is 0 has its one page after that
 
 	metaBytes   = 64 // magic (4), version (4), page size (4), flags (4), root (16), free list (8), end (8), transaction (8), checksum (8)
 	metaMagic   = 0xED0CDAED
@@ -116,7 +116,7 @@ type pages struct {
 	meta meta
 	size uint64
 	to   visitor
-	// seen are those, by number, that have been there.
+	// seen marks the visited pages, by number.
 	seen  []bool
 	order order
 }
@@ -155,7 +155,7 @@ func parse(b []byte, id, offset uint64) page {
 	return page{id: id, flags: binary.NativeEndian.Uint16(b[8:]), count: uint64(binary.NativeEndian.Uint16(b[10:])), bytes: b, offset: offset}
 }
 
-// read reads a page that has not been there.
+// read reads a page that has not been visited.
 func (w *pages) read(id uint64) (page, error) {
 	none := page{id: id}
 	// The first two are meta pages.
@@ -186,8 +186,7 @@ func (w *pages) read(id uint64) (page, error) {
 	return parse(b, id, id*w.size), nil
 }
 
-// element returns where the bytes of the element at an index begin that stands at pos, and checks
-// that so many are there.
+// element returns the offset of the data of element i, whose header gives pos, and checks that size bytes are there.
 func (p *page) element(i, pos, size uint64) (from uint64, err error) {
 	from = headBytes + i*elementBytes + pos
 	if from+size > uint64(len(p.bytes)) {
@@ -267,7 +266,7 @@ func (w *pages) leaf(p *page, buckets bool) error {
 	return nil
 }
 
-// bucket checks the bucket that an element of a page tells of.
+// bucket checks the bucket that an element of a page refers to.
 func (w *pages) bucket(of *page, value []byte, offset uint64) error {
 	outer := w.order
 	defer func() { w.order = outer }()

@@ -19,7 +19,7 @@ import (
 // long as it runs.
 const lockTimeout = time.Second
 
-// Snapshot is one whose pages and records have all been checked. Whoever opens it closes it.
+// Snapshot is an etcd snapshot whose pages and records have all been checked. The caller of Open must close it.
 type Snapshot struct {
 	file *os.File
 	// lock holds bbolt's shared lock on the file. Nothing is read through it.
@@ -27,9 +27,9 @@ type Snapshot struct {
 	contents
 }
 
-// Open opens the snapshot in a file. Without skipHash the SHA-256 has to be there and right, with
-// it is not looked at: a copy of the database of an etcd has none. Its errors tell whoever has the file
-// what is wrong with it. The index of a large snapshot's keys goes to a temporary file.
+// Open opens the snapshot in a file. The SHA-256 must be present and correct unless skipHash is set, which is for a copy
+// of etcd's database, since that has none. Errors tell the user what is wrong with the file. The index of a large
+// snapshot's keys goes to a temporary file.
 func Open(path string, skipHash bool) (_ *Snapshot, err error) {
 	s := &Snapshot{}
 	if s.file, err = os.Open(path); err != nil {
@@ -91,7 +91,7 @@ func check(f *os.File, skipHash bool) (*pages, error) {
 	return openPages(f, size)
 }
 
-// checkHash compares size bytes with the SHA-256 behind them.
+// checkHash compares size bytes with the SHA-256 that follows them.
 func checkHash(f io.Reader, size int64) error {
 	sum, want := sha256.New(), make([]byte, sha256.Size)
 	if _, err := io.CopyN(sum, f, size); err != nil {

@@ -21,7 +21,7 @@ import (
 // Directory is the data directory of a node that does not run.
 type Directory struct {
 	Path string
-	// Work is a directory for a copy of the state, which is made. Whoever made what is above removes it.
+	// Work is a directory that is created for a copy of the state. The caller removes it with its parent.
 	Work string
 	// FS is the file system of both, and RaftFS that of the logs; nil is the operating system's.
 	FS     vfs.FS
@@ -45,7 +45,7 @@ type opened struct {
 	replicas map[string]map[uint64]uint64
 }
 
-// open takes a directory into use. Its error says what to do.
+// open opens a directory. Its error says how to fix the problem.
 func open(ctx context.Context, d Directory, options Options, fail func(error)) (_ *opened, err error) {
 	if d.FS == nil {
 		d.FS = vfs.Default
@@ -86,7 +86,7 @@ func open(ctx context.Context, d Directory, options Options, fail func(error)) (
 // memtableBytes keeps the number of tables in level 0 low.
 const memtableBytes = 64 << 20
 
-// openState opens a copy of the state. fail is told if the copy cannot be written, which Pebble would retry for ever.
+// openState opens a copy of the state. fail is called if the copy cannot be written, which Pebble would retry for ever.
 func (o *opened) openState(ctx context.Context, fail func(error)) (err error) {
 	copied := o.FS.PathJoin(o.Work, "state")
 	if err := copyState(ctx, o.FS, o.dir.State(), copied); err != nil {
@@ -129,7 +129,7 @@ func (o *opened) addUnlogged() error {
 	return err
 }
 
-// close gives a directory back.
+// close releases the directory.
 func (o *opened) close() error {
 	var errs []error
 	if o.state.DB != nil {
@@ -144,8 +144,7 @@ func (o *opened) close() error {
 	return errors.Join(errs...)
 }
 
-// copyState makes a copy of a state that nobody has open. Tables are never written to again, so that links to
-// them do.
+// copyState copies a state that nobody has open. Tables are immutable, so hard links to them suffice.
 func copyState(ctx context.Context, fs vfs.FS, from, to string) error {
 	names, err := fs.List(from)
 	if err != nil {
@@ -189,12 +188,12 @@ func (o *opened) replica(host string, shardID uint64) (*replica, error) {
 		return nil, fmt.Errorf("%s: shard %d: %w", o.Path, shardID, err)
 	}
 	if o.dir.Identity().Joining && r.Last().Index == 0 {
-		return nil, nil // it has not heard of what the others began with
+		return nil, nil // the replica has not received the cluster's initial state
 	}
 	return &replica{r, o}, nil
 }
 
-// systemState opens the directory's replica of the system shard, and returns its state behind all of its log.
+// systemState opens the directory's replica of the system shard, and returns its state after applying its whole log.
 func (o *opened) systemState() (*replica, *system.State, error) {
 	r, err := o.replica(systemHost, shardmap.SystemShard)
 	if err == nil && r == nil {

@@ -62,7 +62,7 @@ func (r *Recovered) lost() (lost []Lost) {
 	return lost
 }
 
-// uncovered returns the index of the first piece without an owner, or -1.
+// uncovered returns the index of the first span without an owner, or -1.
 func (r *Recovered) uncovered() int {
 	return slices.IndexFunc(r.owners, func(p shardmap.Span) bool { return p.Shard == 0 })
 }

@@ -19,7 +19,7 @@ import (
 var (
 	// ErrMixed is returned for directories that are not of one cluster, or of one node.
 	ErrMixed = errors.New("the data directories do not match")
-	// ErrNotCovered is returned where a shard has no replica in any of the directories.
+	// ErrNotCovered is returned if a shard has no replica in any of the directories.
 	ErrNotCovered = errors.New("the data directories do not cover all shards")
 )
 
@@ -89,7 +89,7 @@ type Options struct {
 	DropMissing bool
 	// DropDamaged takes the state and the readable entries of a replica whose log is damaged.
 	DropDamaged bool
-	// Progress, unless nil, is told what Recover is doing. It is called often.
+	// Progress, unless nil, receives a description of Recover's current step. It is called often.
 	Progress func(string)
 }
 

@@ -31,18 +31,17 @@ type Options struct {
 	Omitted map[uint64]bool
 	// NoQuotas drops the tenant quotas.
 	NoQuotas bool
-	// Bump is by how much the revision goes on above the backup's next one.
+	// Bump is added to the revision that follows the backup's.
 	Bump int64
-	// MarkCompacted has what lies below the new revision be compacted, and not only what lies
-	// below the backup's next one.
+	// MarkCompacted compacts everything below the new revision, not only below the one that follows the backup's.
 	MarkCompacted bool
 }
 
 // batchBytes is about how much is written at once.
 const batchBytes = 4 << 20
 
-// Load writes the state of all replicas of a node, where none has been opened, from a backup of
-// size bytes. It is durable when db has been flushed. After an error what is there is of no use.
+// Load writes the state of all replicas of a node from a backup of size bytes. No replica may have been opened. The state
+// is durable once db has been flushed. After an error it is unusable.
 func Load(db *pebble.DB, r io.Reader, size int64, o Options) error {
 	return load(db, r, size, o, func(keys *pebble.Batch) error { return keys.Commit(pebble.NoSync) })
 }
@@ -80,8 +79,8 @@ func load(db *pebble.DB, r io.Reader, size int64, o Options, writeKeys func(*peb
 	if o.NoQuotas {
 		quotas = quota.Table{}
 	}
-	// No change was ever made at the next revision. So a watch from there on misses nothing, and
-	// one from the backup's, at which more may have changed than is known, is told that it would.
+	// The next revision has no changes, so a watch from it misses nothing. A watch from the backup's revision fails as
+	// compacted, because that revision may have had more changes than the backup shows.
 	compact := max(summary.Revision, 1) + 1
 	rev := compact + o.Bump
 	if o.MarkCompacted {
@@ -203,7 +202,7 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 	return nil
 }
 
-// shadow has a lease be known where one of its keys is, and that shard at its home.
+// shadow creates a lease's shadow on a shard that has one of its keys, and registers that shard with the owning shard.
 func (l *loader) shadow(home, s *dataShard, id int64) error {
 	incarnation, err := home.leases.Register(home.batch, id, s.id)
 	if err != nil {

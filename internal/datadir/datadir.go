@@ -71,16 +71,16 @@ const Lost = "or replace the node: remove the member, add it again, and start it
 var (
 	// ErrInUse is returned when another process uses the directory.
 	ErrInUse = errors.New("data directory is in use by another process")
-	// ErrLogShards is returned when another number of log shards is asked for
-	// than the directory was made with.
+	// ErrLogShards is returned if the requested number of log shards differs from the one that the directory was created
+	// with.
 	ErrLogShards = errors.New("number of log shards changed")
 	// ErrTorn is returned when the parts of the directory don't belong together.
 	ErrTorn = errors.New("data directory is incomplete")
-	// ErrEtcd is returned where a node would be made although etcd's data are there.
+	// ErrEtcd is returned instead of creating a node if etcd's data is present.
 	ErrEtcd = errors.New("data directory belongs to etcd")
 	// ErrFormat is returned for a directory that this program can't read.
 	ErrFormat = errors.New("data directory has an unknown format")
-	// ErrNothing is returned by OpenStopped where there is no node that has been a member of a cluster.
+	// ErrNothing is returned by OpenStopped if the directory has no node that has been a member of a cluster.
 	ErrNothing = errors.New("data directory contains no cluster data")
 )
 
@@ -92,28 +92,26 @@ type Identity struct {
 	NodeID uint64 `json:"node_id,string"`
 	// DeploymentID keeps clusters apart that reach each other by mistake.
 	DeploymentID uint64 `json:"deployment_id,string"`
-	// PeerSecret is what the cluster's nodes prove to each other that they know, in hex.
+	// PeerSecret is the secret with which the cluster's nodes authenticate each other, in hex.
 	PeerSecret string `json:"peer_secret"`
-	// JoinSecret is what nodes prove that ask to join, in hex, and Salt what PeerSecret follows from beside the
-	// cluster's token, which is all that those know. Both are empty where nothing is.
+	// JoinSecret is the secret with which joining nodes authenticate, in hex. They know only the cluster token, from which
+	// PeerSecret is derived together with Salt. Both fields may be empty.
 	JoinSecret string `json:"join_secret,omitempty"`
 	Salt       string `json:"salt,omitempty"`
 	// TokenChanges and the two secrets are the Keyring.
 	TokenChanges TokenChanges `json:"token_changes,omitzero"`
-	// Nodes are the cluster's first nodes by id, or those that were members when this one joined, this one among
-	// them; none stands for this one alone.
+	// Nodes are the cluster's initial members in ID order, or the members at the time this node joined. They include this
+	// node. An empty list means this node alone.
 	Nodes []Member `json:"nodes,omitempty"`
 	// LogShards is the number of workers that write the data shards' Raft log.
 	LogShards uint64 `json:"log_shards"`
-	// DataDirID is drawn at random for this directory.
+	// DataDirID is the data directory ID, which is random.
 	DataDirID string `json:"instance"`
-	// Replica is the id of the replicas of a node that joined a cluster that was there, in each shard; 0 for one of the
-	// cluster's first nodes.
+	// Replica is the replica ID, in every shard, of a node that joined an existing cluster. It is 0 for an initial member.
 	Replica uint64 `json:"replica,omitempty"`
-	// Restore says what the node begins with; nil for nothing.
+	// Restore describes the backup that the node starts from, or is nil.
 	Restore *Restore `json:"restore,omitempty"`
-	// Joining says that the node joins, or joined, a cluster that was there: until Whole is set, the instance is
-	// all that holds.
+	// Joining says that the node joins, or has joined, an existing cluster. Until Whole is set, only DataDirID is final.
 	Joining bool `json:"joining,omitempty"`
 	// ChecksAddresses says that the cluster was created with the peer address check, and so enforces it by default.
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`
@@ -125,13 +123,12 @@ type Identity struct {
 	// Listed says that the node began the bootstrap check with Nodes. Until Whole is set, only another list
 	// of several nodes or a join replaces the identity.
 	Listed bool `json:"listed,omitempty"`
-	// Successor is set after a node with the state auto has learned of its removal. It is the instance under which
-	// the node asks to join again.
+	// Successor is set after a node with the state auto has learned of its removal. It is the data directory ID under
+	// which the node asks to join again.
 	Successor string `json:"successor,omitempty"`
 	// Journal says that the state or a received snapshot may hold a journal of short-lived keys.
 	Journal bool `json:"journal,omitempty"`
-	// Whole is set once the first start has made all files. Until then nothing in the
-	// directory is worth keeping.
+	// Whole is set once the first start has created all files. Until then nothing in the directory is worth keeping.
 	Whole bool `json:"whole"`
 }
 
@@ -158,37 +155,35 @@ func (id *Identity) format() int {
 // decided reports whether the directory was initialized or restored.
 func (id *Identity) decided() bool { return id.Whole || id.Restore != nil }
 
-// admitted reports whether a cluster has admitted this instance.
+// admitted reports whether a cluster has admitted this data directory.
 func (id *Identity) admitted() bool { return id.Joining && id.NodeID != 0 }
 
-// Member is one of a cluster's first nodes.
+// Member is one of a cluster's initial members.
 type Member struct {
 	ID   uint64 `json:"id,string"`
 	Name string `json:"name"`
-	// PeerURLs are where it was to be reached at first.
+	// PeerURLs are its initial peer URLs.
 	PeerURLs []string `json:"peer_urls"`
 }
 
-// Config says what a node wants of its directory.
+// Config configures Open.
 type Config struct {
 	// FS is the file system and Path the directory there.
 	FS   vfs.FS
 	Path string
-	// New is the identity for a directory that is made now. Format, Instance and
-	// Whole are filled in.
+	// New is the identity for a new directory. Open fills in Format, DataDirID and Whole.
 	New Identity
-	// Join, unless nil, is asked who the node is that a new directory is for: one that becomes a member of a
-	// cluster that is there. It is given the directory's instance, which is written down before, so that a first start that was cut
-	// asks for the same again.
+	// Join, unless nil, returns the identity for a new directory whose node joins an existing cluster. It receives the
+	// data directory ID, which is stored first, so that an interrupted first start retries with the same ID.
 	Join func(dataDirID string) (Identity, error)
-	// KeepDataDirID keeps the instance of an unfinished first start, which may have asked to join with it.
+	// KeepDataDirID keeps the data directory ID of an unfinished first start, which may have asked to join with it.
 	KeepDataDirID bool
 	// Repair, unless nil, is called after the directory is locked and before it is checked.
 	Repair func(*Repairs) error
 	// Migrate is called for a directory of format 1.
 	Migrate Migration
-	// Former, unless empty, is where etcd would have kept the data of this node: with
-	// etcd's data there no node is made, nor with etcd's data in Path.
+	// Former, unless empty, is the directory in which etcd would have kept this node's data. Open creates no node if
+	// Former or Path holds etcd's data.
 	Former string
 	// LogShards, unless 0, was asked for explicitly.
 	LogShards uint64
@@ -208,7 +203,7 @@ type Dir struct {
 	predecessor Predecessor
 }
 
-// Open takes the directory into use, making it if there is none.
+// Open locks and opens the directory, and creates it if necessary.
 func Open(c Config) (*Dir, error) {
 	if err := refuseEtcd(c); err != nil {
 		return nil, err
@@ -228,8 +223,8 @@ func Open(c Config) (*Dir, error) {
 	return d, nil
 }
 
-// lockError says why the lock of the directory can't be had: another process has it, or the
-// file can't be made or the file system has no locks.
+// lockError explains why the directory cannot be locked: another process holds the lock, the file cannot be created, or
+// the file system has no locks.
 func lockError(path string, err error) error {
 	var (
 		file  *fs.PathError
@@ -244,8 +239,7 @@ func lockError(path string, err error) error {
 	return fmt.Errorf("%w: %s (%w)", ErrInUse, path, err)
 }
 
-// makeDurably makes a directory, and those above it, such that they are there
-// after a power cut.
+// makeDurably creates a directory and its parents so that they survive a power failure.
 func makeDurably(fsys vfs.FS, path string) error {
 	var parents []string
 	for dir := path; ; {
@@ -344,8 +338,8 @@ func (d *Dir) refuseParts() error {
 	return nil
 }
 
-// create draws an instance and writes the identity, in the place of that of a first
-// start that was cut, if any. A restored or admitted node keeps its identity, whatever c says.
+// create generates a data directory ID and writes the identity, replacing that of an interrupted first start. A restored
+// or admitted node keeps its identity, whatever c says.
 func (d *Dir) create(c Config) error {
 	_, err := d.fs.Stat(d.Backup())
 	switch {
@@ -372,7 +366,7 @@ func (d *Dir) create(c Config) error {
 	return d.become(c, c.New, dataDirID)
 }
 
-// newDataDirID draws an instance.
+// newDataDirID generates a random data directory ID.
 func newDataDirID() (string, error) {
 	var seed [16]byte
 	if _, err := rand.Read(seed[:]); err != nil {
@@ -381,8 +375,8 @@ func newDataDirID() (string, error) {
 	return hex.EncodeToString(seed[:]), nil
 }
 
-// join writes an instance, unless an earlier attempt has, and then the identity of the node that the cluster
-// gives to it.
+// join stores a data directory ID, unless an earlier attempt has, and then the identity that the cluster assigns to the
+// node.
 func (d *Dir) join(c Config) error {
 	dataDirID := d.id.DataDirID
 	if !d.id.Joining {
@@ -419,16 +413,15 @@ func (d *Dir) check(c Config) error {
 		return fmt.Errorf("%w: %s in %s names none", ErrFormat, identityFile, d.path)
 	case d.id.Format > d.id.format():
 		return fmt.Errorf("%w: %d, this version reads %d: %s was created by a later version; run that version", ErrFormat, d.id.Format, d.id.format(), d.path)
-	case !d.id.Whole: // nothing in it holds yet
+	case !d.id.Whole: // nothing in it is final yet
 	case c.LogShards != 0 && c.LogShards != d.id.LogShards:
 		return fmt.Errorf("%w: %s was created with %d, but --log-shards is %d", ErrLogShards, d.path, d.id.LogShards, c.LogShards)
 	}
 	return nil
 }
 
-// begin makes an identity and the places of all files, with their markers. What an
-// earlier first start left there when it was cut is removed: the logs' own files may be
-// torn, and the node has not served with them.
+// begin creates the identity and the subdirectories with their markers. It removes the leftovers of an interrupted first
+// start: the log files may be torn, and the node has not served from them.
 func (d *Dir) begin(c Config) error {
 	if err := d.create(c); err != nil {
 		return err
@@ -438,7 +431,7 @@ func (d *Dir) begin(c Config) error {
 			return err
 		}
 	}
-	// Before the identity says that they are there: a cut may leave either of two changes without
+	// Sync the subdirectories before the identity says that they exist. A crash could otherwise keep either change without
 	// the other.
 	if err := fsync.Dir(d.fs, d.path); err != nil {
 		return fmt.Errorf("create subdirectories of %s: %w", d.path, err)
@@ -532,7 +525,7 @@ func (d *Dir) readFile(path string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// Identity returns what the directory says of its node.
+// Identity returns the node's identity.
 func (d *Dir) Identity() Identity {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -554,7 +547,7 @@ func (d *Dir) Temp() string { return d.fs.PathJoin(d.path, "tmp") }
 // Close lets another process use the directory.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// HasNode reports whether a directory was initialized or restored, and so decides who its node is.
+// HasNode reports whether a directory was initialized or restored, and so determines its node's identity.
 func HasNode(path string) bool {
 	d := &Dir{fs: vfs.Default, path: path}
 	_, err := d.read()

@@ -12,9 +12,9 @@ import (
 // The last one is found if the path names the member directory itself.
 var etcdParts = []string{"member/snap", "member/wal", "snap/db"}
 
-// refuseEtcd refuses to make a node where etcd kept one: it would be empty, and so would
-// a cluster of such nodes be that took the place of etcd's. Nothing is changed. A node
-// that has been made or restored stays one, whatever lies beside it.
+// refuseEtcd refuses to create a node if etcd's data is present. The node would be empty, and so would a cluster of such
+// nodes that replaced etcd's. It changes nothing. A directory that was already initialized or restored is accepted,
+// whatever else it holds.
 func refuseEtcd(c Config) error {
 	d := &Dir{fs: c.FS, path: c.Path}
 	if _, err := d.read(); err != nil || d.id.decided() {

@@ -31,7 +31,7 @@ type Owner struct {
 type Damage struct {
 	Reason string `json:"reason"`
 	Owner  Owner  `json:"owner"`
-	// Successor is the instance under which the node asks to join.
+	// Successor is the data directory ID under which the node asks to join.
 	Successor string `json:"successor"`
 }
 

@@ -2,7 +2,8 @@ package datadir
 
 import "cmp"
 
-// JoiningDataDirID returns the instance under which a directory asks to join if it is new or its member was removed.
+// JoiningDataDirID returns the data directory ID under which a directory asks to join if it is new or its member was
+// removed.
 func (id *Identity) JoiningDataDirID() string { return cmp.Or(id.Successor, id.DataDirID) }
 
 // MarkRemoved durably sets Identity.Successor, unless it is set.

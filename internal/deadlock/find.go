@@ -5,20 +5,19 @@ import (
 	"slices"
 )
 
-// Deadlock is a circle of clients that wait for each other.
+// Deadlock is a wait-for cycle of clients.
 type Deadlock struct {
-	// Cycle are their waits: each for a place of the next one's client, and the last for one of the
-	// first's, which is the youngest.
+	// Cycle has their waits. Each waits for an entry of the next one's client, and the last for an entry of the first
+	// one's client. The first wait is the youngest.
 	Cycle []Wait
-	// Proof are waits that show why none of the cycle can end: with each the places before it
-	// that stay, and no more of them than it takes. It has all waits of their clients.
+	// Proof has the waits that show why no wait of the cycle can end. Each lists only as many staying entries as it takes
+	// to block it. Proof includes all waits of those entries' clients.
 	Proof []Wait
 }
 
-// Find returns the deadlocks among waits: as many as there are waits that must be ended so
-// that none is left. Of those that wait for nobody but each other it is always the youngest, by create
-// revision, which is the first of its cycle. Who waits behind a deadlock without being part of it
-// is in none.
+// Find returns the deadlocks among waits: one for each wait that must be ended so that no deadlock is left. Among waits
+// that are blocked only by each other, it always chooses the youngest by create revision, and puts that first in its
+// cycle. A waiter that is blocked by a deadlock without being part of it is in no cycle.
 func Find(waits []Wait) []Deadlock {
 	g := newGraph(waits)
 	var found []Deadlock
@@ -39,12 +38,12 @@ func older(a, b *wait) int {
 	return cmp.Or(cmp.Compare(a.Created, b.Created), cmp.Compare(a.Key, b.Key))
 }
 
-// graph is who waits for whom.
+// graph is the wait-for graph.
 type graph struct {
 	waits []*wait
-	// clients are the waits by client; behind are those that have a place of a client before them.
+	// clients has each client's waits. behind has, by client, the waits that have an entry of that client ahead of them.
 	clients, behind map[string][]*wait
-	// open are those that are to be looked at again.
+	// open has the waits that must be evaluated again.
 	open []*wait
 }
 
@@ -54,8 +53,7 @@ type wait struct {
 
 	// ends is set when the wait can end; over when it is taken to have ended.
 	ends, over bool
-	// number and low are those of the search for who waits for each other: the number of the wait,
-	// from 1, and the lowest that it reaches.
+	// number and low belong to Tarjan's search: the wait's visit number, from 1, and the lowest number that it reaches.
 	number, low int
 }
 
@@ -73,8 +71,7 @@ func newGraph(waits []Wait) *graph {
 	return g
 }
 
-// settle finds out which waits can end. What is left is the largest set of waits that hold up each
-// other.
+// settle marks the waits that can end. The rest is the largest set of waits that block each other.
 func (g *graph) settle() {
 	for len(g.open) > 0 {
 		w := g.open[len(g.open)-1]
@@ -86,7 +83,7 @@ func (g *graph) settle() {
 	}
 }
 
-// end takes the waits with a place for ended.
+// end treats the waits of an entry as ended.
 func (g *graph) end(p EntryRef) {
 	for _, w := range g.waits {
 		if w.EntryRef == p {
@@ -96,8 +93,8 @@ func (g *graph) end(p EntryRef) {
 	}
 }
 
-// blockers returns the places that hold a wait up, none if it can end: each that must go and
-// stays, and those of the semaphore if they leave too few permits together.
+// blockers returns the entries that block a wait, or none if it can end. These are the conflicting entries that stay, and
+// the semaphore's staying entries if together they leave too few permits.
 func (g *graph) blockers(w *wait) []Before {
 	permits := 0
 	staying := make([]Before, 0, len(w.Before))
@@ -113,7 +110,7 @@ func (g *graph) blockers(w *wait) []Before {
 	return slices.DeleteFunc(staying, func(b Before) bool { return b.Permits > 0 })
 }
 
-// reasons returns the waits of a client for which its place before a wait stays; none if it may go.
+// reasons returns the waits of b's client that keep b in the queue ahead of w. It returns none if b may go.
 func (g *graph) reasons(w *wait, b Before) (all []*wait) {
 	if b.Client == w.Client {
 		return nil
@@ -130,7 +127,7 @@ func (g *graph) reasons(w *wait, b Before) (all []*wait) {
 	return all
 }
 
-// next calls fn with the waits that hold a wait up, and the place by which each does.
+// next calls fn with each wait that blocks w, and the entry through which it does.
 func (g *graph) next(w *wait, fn func(*wait, Before)) {
 	for _, b := range g.blockers(w) {
 		for _, reason := range g.reasons(w, b) {
@@ -139,8 +136,8 @@ func (g *graph) next(w *wait, fn func(*wait, Before)) {
 	}
 }
 
-// among returns waits of which each is held up by all others, and by nobody else; nil if all can
-// end. A wait that can't end has such ones before it.
+// among returns a set of waits that are all blocked by each other and by no other wait, or nil if all waits can end. Every
+// wait that cannot end leads to such a set.
 func (g *graph) among() []*wait {
 	for _, w := range g.waits {
 		w.number, w.low = 0, 0
@@ -179,7 +176,7 @@ func (t *tarjan) visit(w *wait) {
 	}
 }
 
-// step is a wait on the way from another, and the place by which it holds up the one before it.
+// step is a wait on a path through the graph, and the entry through which it blocks the previous wait.
 type step struct {
 	*wait
 
@@ -187,7 +184,7 @@ type step struct {
 	from *step
 }
 
-// cycle returns the shortest way from a wait that is held up by itself to itself.
+// cycle returns the shortest path from start back to itself. start must be on a cycle.
 func (g *graph) cycle(start *wait) []*step {
 	seen := make(map[*wait]bool)
 	var last *step
@@ -239,8 +236,8 @@ func (g *graph) deadlock(steps []*step) Deadlock {
 	return d
 }
 
-// enough returns as many of the places that hold a wait up as it takes, with that by which the
-// next of the cycle does.
+// enough returns just enough entries to block w. They include the entry through which the next wait of the cycle blocks
+// it.
 func (g *graph) enough(w *wait, by map[*wait]Before) []Before {
 	blockers := g.blockers(w)
 	first := 0

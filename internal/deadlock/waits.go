@@ -2,39 +2,38 @@ package deadlock
 
 import "slices"
 
-// EntryRef is a place in the queue of a lock: a key and its create revision. One that has gone
-// never comes back, and what is before it was there before it.
+// EntryRef identifies a queue entry by its key and create revision. A deleted entry never returns, and the entries ahead
+// of an entry were created before it.
 type EntryRef struct {
 	Key     string
 	Created int64
 }
 
-// Before is a place that stands before one that waits, and is in its way.
+// Before is an entry that is ahead of a waiter and in its way.
 type Before struct {
 	EntryRef
-	// Client is whose place it is. It is never empty: nobody knows what a client without a name
-	// waits for.
+	// Client owns the entry. It is never empty, because the waits of an anonymous client are unknown.
 	Client string
-	// Permits are those that the place takes of the semaphore that is waited for; 0 for a place that
-	// must go.
+	// Permits is how many permits of the awaited semaphore the entry takes. It is 0 for a conflicting entry, which must
+	// go.
 	Permits int
 }
 
-// Wait is a place that calls of a client wait with, as one node knows it.
+// Wait is a queue entry on which calls of a client wait, as one node knows it.
 type Wait struct {
 	EntryRef
 	Client, Lock string
-	// Room is how many permits of the semaphore may be taken before it; 0 if it is none.
+	// Room is how many permits of the semaphore the entries ahead may take. It is 0 if the lock is not a semaphore.
 	Room int
-	// Before are places in its way. It may end if nothing of them stays.
+	// Before has the entries in its way. The wait may end if none of them stays.
 	Before []Before
-	// Calls name the calls. No name is ever used twice.
+	// Calls has the IDs of the calls. No ID is ever reused.
 	Calls []string
 }
 
-// Lasting returns what can be relied on of waits that were told later together with earlier ones:
-// a wait with a call that was there both times has lasted from the first time to the second, and so has
-// a place that was in its way both times. All other waits may end.
+// Lasting returns the later waits, reduced to what the earlier report confirms. A wait that has the same call in both
+// reports has lasted from the first to the second, and so has an entry that was in its way in both. All other waits may
+// end.
 func Lasting(earlier, later []Wait) []Wait {
 	known := make(map[EntryRef][]Wait, len(earlier))
 	for _, w := range earlier {

@@ -58,7 +58,7 @@ const (
 type Hello struct {
 	// Cluster is the cluster's id, 0 while the node does not know it.
 	Cluster uint64 `json:"cluster,omitempty"`
-	// Node is the node's ID, and Instance its data directory ID.
+	// Node is the node's ID, and DataDirID its data directory ID.
 	Node      uint64 `json:"node"`
 	DataDirID string `json:"instance"`
 	// Process is a random ID of the mesh, which distinguishes processes of the same node.

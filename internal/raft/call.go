@@ -17,13 +17,13 @@ type Proposal struct {
 	// CrossShard says that other shards may also apply changes at these revisions.
 	CrossShard bool
 	// Announces marks a command, such as a Prepare, whose transaction gets its revision only after the command has applied.
-	// Numbers must be 0. The command carries a lower bound instead: the highest revision used or closed so far. CloseRevision
+	// Revisions must be 0. The command carries a lower bound instead: the highest revision used or closed so far. CloseRevision
 	// treats the command as a write at the next revision.
 	Announces bool
 	// Follows orders a command that takes no revision: it enters the log after all commands to which this leader has
 	// assigned revisions up to Follows. 0 allows any position.
 	Follows int64
-	// Writes are the keys that the command may write. It is used only with Numbers or Announces.
+	// Writes are the keys that the command may write. It is used only with Revisions or Announces.
 	Writes Writes
 	// ID is set for a command that another node has forwarded. If it is zero, the leader generates one.
 	ID CommandID

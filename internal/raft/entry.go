@@ -11,7 +11,7 @@ import (
 
 // A Raft entry is a format byte, a type byte and a body. A begin entry's body is the term. A batch entry's body is a
 // batchHeader and the commands, which include their revisions in an entryRevisionBatch. Integers are varints, except for
-// CommandID.Origin. Trailing bytes are an error: an extension needs a new type or format, at which earlier versions stop.
+// CommandID.Gateway. Trailing bytes are an error: an extension needs a new type or format, at which earlier versions stop.
 const (
 	entryFormat byte = 1
 
@@ -27,7 +27,7 @@ const MaxPayload = 64 << 20
 
 var errBadEntry = errors.New("malformed entry")
 
-// CommandID identifies a command uniquely. Origin is a random value that the gateway chose at startup, and Sequence is
+// CommandID identifies a command uniquely. Gateway is a random value that the gateway chose at startup, and Sequence is
 // a counter on that gateway. An ID appears in at most one batch.
 type CommandID struct {
 	Gateway  uint64

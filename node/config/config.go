@@ -10,38 +10,35 @@ import (
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
 
-// Config is what a node was told. Parse returns it complete and checked.
+// Config holds a node's settings. Parse returns it complete and validated.
 type Config struct {
 	// Name is the node's name, unique in the cluster.
 	Name string
 	// DataDir is the directory that the node keeps everything in.
 	DataDir string
-	// EtcdDataDir is where etcd would keep its data, given what this node was told; empty
-	// where that is DataDir.
+	// EtcdDataDir is the directory that etcd would use with the same settings. It is empty if that is DataDir.
 	EtcdDataDir string
 
-	// ListenClientURLs are where clients are served, ListenPeerURLs where nodes
-	// are. Their hosts are addresses or "localhost".
+	// ListenClientURLs serve clients, and ListenPeerURLs serve other nodes. Their hosts are addresses or "localhost".
 	ListenClientURLs, ListenPeerURLs types.URLs
-	// ListenHTTPURLs are where clients are served by HTTP; where there are any, the
-	// client URLs are gRPC's alone. ListenMetricsURLs are where metrics and health
-	// checks are served beside that.
+	// ListenHTTPURLs serve clients over HTTP. If there are any, the client URLs serve only gRPC. ListenMetricsURLs
+	// additionally serve metrics and health checks.
 	ListenHTTPURLs, ListenMetricsURLs types.URLs
-	// AdvertiseClientURLs and AdvertisePeerURLs are what others are told to dial.
+	// AdvertiseClientURLs and AdvertisePeerURLs are the URLs that clients and peers should dial.
 	AdvertiseClientURLs, AdvertisePeerURLs types.URLs
 	// ReusePort and ReuseAddress are socket options of every listener.
 	ReusePort, ReuseAddress bool
 
-	// ClientTLS is what clients are served with over TLS.
+	// ClientTLS configures TLS for clients.
 	ClientTLS TLS
-	// PeerTLS is what other nodes are served with, and reached with, over TLS.
+	// PeerTLS configures TLS for connections to and from other nodes.
 	PeerTLS TLS
-	// StrictReconfigCheck refuses changes of the members that leave too few.
+	// StrictReconfigCheck rejects membership changes that would leave fewer than a quorum of members started and
+	// reachable.
 	StrictReconfigCheck bool
 	// EnableGateway serves the JSON API.
 	EnableGateway bool
-	// CORS are the origins whose pages may use the JSON API, "*" for all; none where nothing
-	// was said of them, which is less than etcd's all.
+	// CORS are the origins whose pages may use the JSON API, or "*" for all. The default is none, whereas etcd's is all.
 	CORS []string
 	// HostWhitelist are the hosts that HTTP requests without TLS may ask for; "*" or none
 	// stands for all.
@@ -124,8 +121,7 @@ type Config struct {
 	// HoldClusterVersion keeps this node from raising the cluster version until an upgrade is finalized.
 	HoldClusterVersion bool
 
-	// WritesOverShards has writes whose keys lie on several shards be carried out, as they are unless it is
-	// switched off.
+	// WritesOverShards enables cross-shard transactions. It is on by default.
 	WritesOverShards bool
 
 	// CorruptCheckTime is the time between two comparisons of the replicas, 0 for none.

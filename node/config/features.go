@@ -16,9 +16,9 @@ const (
 
 // feature is one of etcd's features that can be switched.
 type feature struct {
-	// on is where the switch goes, nil for one that does nothing here.
+	// on receives the setting. It is nil for a feature that has no effect in Latchkey.
 	on *bool
-	// normal is what it is without being switched, and group what it is switched with.
+	// normal is the default, and group the feature group that also sets it.
 	normal bool
 	group  string
 }
@@ -47,8 +47,7 @@ func gates(p *string) value {
 	}, format: same, k: kindText}
 }
 
-// finishFeatures reads --feature-gates. What is switched by name goes before what is
-// switched by its group.
+// finishFeatures reads --feature-gates. A feature's own setting overrides that of its group.
 func (c *Config) finishFeatures() error {
 	features := c.features()
 	gates, err := parseGates(c.featureGates)

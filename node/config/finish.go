@@ -78,8 +78,7 @@ func (c *Config) checkURLs() error {
 	return nil
 }
 
-// secure reports whether a URL is one of TLS.
-// listens are the URLs to listen on, of which only optional ones may be none.
+// listens are the listen URLs of one flag. The list may be empty only if it is optional.
 type listens struct {
 	flag     string
 	urls     types.URLs
@@ -207,8 +206,8 @@ func (c *Config) checkTimes() error {
 	return nil
 }
 
-// finishCompaction reads --auto-compaction-retention by the mode: revisions, or
-// a duration that is hours where it has no unit. A node without a retention compacts near the quota by default.
+// finishCompaction reads --auto-compaction-retention by the mode: revisions, or a duration that is hours if it has no
+// unit. A node without a retention compacts near the quota by default.
 func (c *Config) finishCompaction() error {
 	if !c.nearQuotaGiven {
 		c.CompactNearQuota = !c.retentionGiven

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// asFlag, asVariable and asKey return how an option is called on the command line, in the
-// environment and in a file, or nothing where it can't be set.
+// asFlag, asVariable and asKey return an option's name on the command line, in the environment and in a file, or "" if it
+// cannot be set there.
 func asFlag(o *option) string {
 	if o.fileOnly {
 		return ""
@@ -28,8 +28,7 @@ func asKey(o *option) string {
 	return cmp.Or(o.key, o.name)
 }
 
-// flagHint returns what follows the message that nobody knows a flag: the flag that was
-// most likely meant, or nothing.
+// flagHint returns the suffix of an unknown-flag message, which suggests the most likely flag, or "".
 func (p *parser) flagHint(name string) string {
 	return didYouMean("--", p.nearest(strings.TrimLeft(name, "-"), asFlag))
 }
@@ -51,8 +50,8 @@ func didYouMean(prefix, meant string) string {
 	return "; did you mean " + prefix + meant + "?"
 }
 
-// nearest returns the setting, as called, whose name is the least typing away from name,
-// if that is at most a third of it; of equals the first of the table.
+// nearest returns the setting whose name, as spelled by called, has the least edit distance from name, if that is at most
+// a third of its length. Ties go to the first in the table.
 func (p *parser) nearest(name string, called func(*option) string) string {
 	name = strings.TrimPrefix(strings.ToLower(name), experimentalPrefix)
 	best, least := "", len(name)/3+1

@@ -14,11 +14,11 @@ type option struct {
 	value value
 	// help says what the setting does, without a full stop.
 	help string
-	// idle says why the setting does nothing; empty for one that does something.
-	// A value that asks for something earns its maker one warning.
+	// idle says why the setting has no effect, and is empty if it has one. A value that requests something causes one
+	// warning.
 	idle string
-	// absent says why a node can't start with a value that asks for something: the
-	// setting decides who belongs together or what is kept, and nothing here can do that.
+	// absent says why a node cannot start with a value that requests something: the setting decides the cluster's
+	// membership or which data is kept, and Latchkey does not implement it.
 	absent string
 	// asks reports whether a value, in the option's own form, asks for something; nil for
 	// whether it is not the default.
@@ -77,7 +77,7 @@ func never(string) bool { return false }
 // asksProxy reports whether etcd's old proxy is asked for; YAML takes a bare off for false.
 func asksProxy(mode string) bool { return !slices.Contains([]string{"", "off", "false"}, mode) }
 
-// asksDiscovery reports whether the section of a file names a place to ask.
+// asksDiscovery reports whether the section of a file names a discovery service.
 func asksDiscovery(section string) bool {
 	var d struct {
 		Token     string   `json:"token"`

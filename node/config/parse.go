@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
-// The answers of Parse to a command line that asks for a text instead of a node.
+// The errors that Parse returns for a command line that asks for a text instead of a node.
 var (
 	// ErrHelp is returned when the help text is asked for.
 	ErrHelp = errors.New("config: help requested")
@@ -72,13 +72,13 @@ type parser struct {
 	config  *Config
 	options []*option
 	byName  map[string]*option
-	// made says under which name the options that were set were given.
+	// made has, for each option that was set, the name under which it was given.
 	made map[string]string
 	// flagTexts has the values on the command line, by option.
 	flagTexts map[string]string
-	// strange lists the settings that nobody knows.
+	// strange lists the unknown settings.
 	strange []Warning
-	// misspellings are judged after all settings have been read.
+	// misspellings are checked after all settings have been read.
 	misspellings []misspelling
 	// problems has a *UsageError for each reason why a node cannot start.
 	problems []error

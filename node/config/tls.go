@@ -15,8 +15,8 @@ import (
 type TLS struct {
 	// CertFile and KeyFile hold the server's certificate and its key, in PEM.
 	CertFile, KeyFile string
-	// TrustedCAFile holds the authorities of clients' certificates; where it is
-	// given, or ClientCertAuth is set, a client must show one.
+	// TrustedCAFile holds the certificate authorities for clients. If it or ClientCertAuth is set, a client must present a
+	// certificate.
 	TrustedCAFile  string
 	ClientCertAuth bool
 	// CRLFile lists certificates of clients that are revoked, in DER.
@@ -24,17 +24,15 @@ type TLS struct {
 	// AllowedCNs and AllowedHostnames are the names of which a client's certificate
 	// must carry one; at most one of the lists is given.
 	AllowedCNs, AllowedHostnames []string
-	// Auto makes a certificate in the data directory, valid for SelfSignedYears,
-	// where no files are given.
+	// Auto generates a certificate in the data directory, valid for SelfSignedYears, if no files are given.
 	Auto            bool
 	SelfSignedYears uint
 	// MinVersion and MaxVersion bound the version, MaxVersion 0 not at all.
 	MinVersion, MaxVersion uint16
 	// CipherSuites are those of TLS 1.2; none stands for Go's choice.
 	CipherSuites []uint16
-	// ShownCertFile and ShownKeyFile are what this node shows to other nodes; without them
-	// the server's are. AnyAddress lets in nodes from addresses that their certificates do
-	// not name. These are of TLS between nodes alone.
+	// ShownCertFile and ShownKeyFile are the client certificate that this node presents to other nodes; the default is the
+	// server's. AnyAddress admits nodes from addresses that their certificates do not name. These apply only to peer TLS.
 	ShownCertFile, ShownKeyFile string
 	AnyAddress                  bool
 	// VerifyAddress rejects such nodes even in a cluster that an earlier release created.
@@ -154,7 +152,7 @@ func (c *Config) checkTLS(made map[string]string) error {
 	return nil
 }
 
-// plainText warns of what is set for TLS where a URL has none.
+// plainText is the warning for a TLS setting when a URL has no TLS.
 const plainText = "does not apply to %s, which is served without TLS"
 
 func (c *Config) warn(setting, format string, args ...any) {

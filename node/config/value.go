@@ -15,7 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 )
 
-// value is where a setting goes.
+// value parses and stores a setting.
 type value interface {
 	// set takes the setting's text.
 	set(s string) error
@@ -31,7 +31,7 @@ const (
 	kindText kind = iota + 1
 	// kindSwitch may stand on the command line without a value, for "true".
 	kindSwitch
-	// kindDuration is nanoseconds where a file gives a number.
+	// kindDuration is in nanoseconds if a file gives a number.
 	kindDuration
 )
 
@@ -232,7 +232,7 @@ func listOf(p *[]string) *scalar[[]string] {
 	return &scalar[[]string]{p: p, parse: parse, format: func(w []string) string { return strings.Join(w, ",") }, k: kindText}
 }
 
-// urls takes URLs separated by commas; none at all where the text is empty.
+// urls takes URLs separated by commas. An empty text means none.
 func urls(p *types.URLs) value {
 	parse := func(s string) (types.URLs, error) {
 		if s == "" {

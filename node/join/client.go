@@ -30,7 +30,7 @@ func CheckJoinable(c *config.Config) error {
 
 // Client sends join requests. A copy can have another Request.
 type Client struct {
-	// Request starts with the fields that the flags and the data directory's instance decide.
+	// Request starts with the fields that the flags and the data directory ID decide.
 	Request peer.Joining
 
 	token string
@@ -48,7 +48,7 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// NewClient returns the client of a data directory's instance.
+// NewClient returns the client for a data directory ID.
 func NewClient(cfg Config, dataDirID string) *Client {
 	c := cfg.Flags
 	j := peer.Joining{PeerURLs: identity.SortedURLs(c.InitialCluster[c.Name]), DataDirID: dataDirID, Version: system.Version}

@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	// judgeAttempts is how often a change of the members is judged anew, since they have changed meanwhile.
+	// judgeAttempts bounds how often a membership change is validated, if the members keep changing before it applies.
 	judgeAttempts = 10
-	// memberPoll lies between two looks at whether a change of the members has been carried out.
+	// memberPoll is the interval between checks of whether a membership change is complete.
 	memberPoll = 20 * time.Millisecond
 )
 
-// Service is the system shard with what a node knows of the others: changes of the members are
-// judged by who is reached and has caught up.
+// Service combines the system shard with this node's knowledge of its peers. It validates membership changes against which
+// members are reachable and have caught up.
 type Service struct {
 	*system.Cluster
 	member *Member
@@ -38,7 +38,7 @@ func (m *Member) Service(strict bool) Service { return Service{m.Cluster, m, str
 // IsLearner reports whether this node does not vote.
 func (s Service) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner }
 
-// AddMember takes a member in, whose node is then started.
+// AddMember adds a member, whose node is started afterwards.
 func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
 	err = s.judged(ctx, func(state *system.State) error {
 		for _, m := range state.SortedNodes() {
@@ -79,7 +79,7 @@ func urlTaken(state *system.State, id uint64, peerURLs []string) bool {
 	})
 }
 
-// PromoteMember has a learner that has caught up vote, and returns when it does in all shards.
+// PromoteMember makes a learner that has caught up a voter, and returns when it votes in all shards.
 func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 	err := s.judged(ctx, func(state *system.State) error {
 		m, known := state.Nodes[id]
@@ -137,8 +137,8 @@ func (s Service) SetExcluded(ctx context.Context, name string, excluded bool) er
 	})
 }
 
-// judged has a change, which known says that all nodes know, judged by the newest members, and again while they have changed before it
-// applied.
+// judged calls change with the latest members, so that it can validate and propose a membership change. It retries if the
+// members changed before the proposal applied.
 func (s Service) judged(ctx context.Context, change func(*system.State) error) (err error) {
 	for range judgeAttempts {
 		if _, err := s.Members(ctx, true); err != nil {
@@ -152,7 +152,7 @@ func (s Service) judged(ctx context.Context, change func(*system.State) error) (
 	return err
 }
 
-// await waits until a change has been carried out, or ctx ends: it goes on then.
+// await waits until a change is complete or ctx ends. The change continues in the latter case.
 func (s Service) await(ctx context.Context, done func(ctx context.Context) bool) error {
 	for !done(ctx) {
 		if !timing.Sleep(ctx, memberPoll) {
@@ -162,7 +162,7 @@ func (s Service) await(ctx context.Context, done func(ctx context.Context) bool)
 	return nil
 }
 
-// rules returns what judges changes of these members.
+// rules returns the rules that validate changes of these members.
 func (s Service) rules(ctx context.Context, state *system.State) *memberRules {
 	return &memberRules{
 		state: state, strict: s.strict,

@@ -57,8 +57,8 @@ func (m *Member) awaitEarly(ctx context.Context, serve func() error) error {
 	}
 }
 
-// joined reports whether this node has been a member with this data directory: another one
-// must not take part in the data shards before the others have judged it.
+// joined reports whether this node has been a member with this data directory. A different directory must not take part in
+// the data shards before the other members have validated it.
 func (m *Member) joined(state *system.State) bool {
 	id := m.c.Identity()
 	return state.Cluster.ID != 0 && state.Nodes[id.NodeID].DataDirID == id.DataDirID

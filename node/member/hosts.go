@@ -68,12 +68,12 @@ func targets(name string, members map[uint64]uint64) map[uint64]string {
 	return ids
 }
 
-// wire is a mesh's wire as a host wants it, which calls hosts by NodeHostIDs.
+// wire adapts a mesh's wire to raft.Wire, which addresses hosts by NodeHostID.
 type wire struct {
 	peer.HostWire
 	// hosts are the hosts of the wire's name.
 	hosts *hosts
-	// heard is told which node a message came from.
+	// heard is called with the sender of each message.
 	heard func(node uint64)
 	// stuck says whether this node's disk hangs.
 	stuck func() bool
@@ -85,7 +85,7 @@ var _ raft.Wire = (*wire)(nil)
 // hosts names the hosts of one name, which follow from their nodes.
 type hosts struct {
 	name string
-	// known are the NodeHostIDs that were asked for, by node.
+	// known caches the NodeHostIDs, by node.
 	known sync.Map
 	// nodes returns the members.
 	nodes func() []uint64
@@ -111,7 +111,7 @@ func (h *hosts) node(id string) uint64 {
 	return 0
 }
 
-// Listen hands over what comes.
+// Listen passes incoming messages and snapshot chunks to the callbacks.
 func (w *wire) Listen(message func(from string, frame []byte), chunk func(from string, frame []byte) bool) {
 	w.HostWire.Listen(
 		func(from uint64, frame []byte) {
@@ -131,8 +131,8 @@ func (w *wire) Connect(ctx context.Context, host string) (raft.WireConn, error) 
 	return quietConn{s, w.stuck, w.hook}, nil
 }
 
-// quietConn says nothing while this node's disk hangs, so that others are elected for all
-// that it leads. A shard that had nothing to write would be led on, and not be served.
+// quietConn drops outgoing messages while this node's disk hangs, so that its shards elect other leaders. The node would
+// otherwise keep leading a shard that has nothing to write, without serving it.
 type quietConn struct {
 	raft.WireConn
 

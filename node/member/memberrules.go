@@ -10,13 +10,13 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// memberRules judge changes of the members as etcd does, by who has started, who is reached and who has caught up.
+// memberRules validates membership changes as etcd does, by which members have started, are reachable and have caught up.
 type memberRules struct {
 	state *system.State
-	// strict is --strict-reconfig-check: without it only what takes the majority from a cluster is refused.
+	// strict is --strict-reconfig-check. Without it, only changes that would cost the cluster its majority are rejected.
 	strict bool
-	// reached reports whether a node is there, as far as this one knows, and with long for so long that it may be counted
-	// on: etcd's health interval, in which this node would have missed it.
+	// reached reports whether this node can reach another. With long, that must have held for etcd's health interval,
+	// within which this node would have noticed a failure.
 	reached func(id uint64, long bool) bool
 	// caughtUp reports whether a node has applied about as much as this one.
 	caughtUp func(id uint64) bool
@@ -35,8 +35,8 @@ func (r *memberRules) voting() []system.NodeRecord {
 	return all
 }
 
-// mayCome judges whether a member may be added: one more that votes must leave those that have started a majority, and
-// those that are reached must be one although the new one, or the learner when it is promoted, is not there.
+// mayCome checks whether a member may be added. With one more voter, the started members must still be a majority. So must
+// the reachable members, without counting the new voter or the learner after its promotion.
 func (r *memberRules) mayCome(learner bool) error {
 	if !r.strict || r.state.Placement.SystemVoters != 0 { // a standby changes no quorum
 		return nil
@@ -52,7 +52,7 @@ func (r *memberRules) mayCome(learner bool) error {
 		}
 	}
 	switch {
-	case len(all) == 1 && (learner || started == 1): // one alone grows
+	case len(all) == 1 && (learner || started == 1): // a single member may always grow
 		return nil
 	case !learner && started < majority(len(all)+1):
 		return system.ErrNotStarted
@@ -62,7 +62,7 @@ func (r *memberRules) mayCome(learner bool) error {
 	return nil
 }
 
-// mayVote judges whether a learner, which has started, may vote.
+// mayVote checks whether a learner, which has started, may become a voter.
 func (r *memberRules) mayVote() error {
 	started, all := 1, 1
 	for _, m := range r.voting() {
@@ -77,8 +77,9 @@ func (r *memberRules) mayVote() error {
 	return nil
 }
 
-// mayGo judges whether a member may be removed. If it votes a majority of the others must have started, and be
-// there and have caught up: for long if it is there, too, and so may be one that they need.
+// mayGo checks whether a member may be removed. If it votes, a majority of the other voters must have started, be
+// reachable and have caught up. If the member is reachable itself, the others may depend on it, so they must have been
+// reachable for the health interval.
 func (r *memberRules) mayGo(gone system.NodeRecord) error {
 	if err := r.mayDrain(gone.ID); err != nil {
 		return err

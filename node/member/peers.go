@@ -30,10 +30,10 @@ type peerClaim struct {
 
 // admit decides whether a peer may talk to the node's replicas. Its errors are those of system.State.Admits.
 //
-// All other members may have been replaced while the node was down. An unknown peer is therefore admitted,
-// with newer set, if it knows more membership changes and the node's directory ID, which only members know.
-// It may have been removed since; Raft's terms and logs judge what it says.
-// Nobody knows the directory ID of an initial member that starts late, so the cluster ID takes its place.
+// All other members may have been replaced while the node was down. An unknown peer is therefore admitted, with newer set,
+// if it knows more membership changes and the node's directory ID, which only members know. It may have been removed
+// since; Raft's terms and logs validate its messages. Nobody knows the directory ID of an initial member that starts late,
+// so the cluster ID takes its place.
 func (n *localNode) admit(state *system.State, p peerClaim) (newer bool, err error) {
 	err = state.Admits(p.ID, p.DataDirID)
 	if !errors.Is(err, system.ErrNotMember) {

@@ -21,18 +21,17 @@ func (m *Member) newPlacement() *placement.Service {
 	})
 }
 
-// diskStuck reports whether a write of a log hangs for longer than it takes others to miss a
-// leader.
+// diskStuck reports whether a log write has hung for longer than other nodes take to notice a failed leader.
 func (m *Member) diskStuck() bool { return m.logWrites.Stuck(2 * m.c.Election) }
 
-// handOverWhenLeaving hands over what this node leads while it is being removed, until ctx ends.
+// handOverWhenLeaving transfers this node's leaderships while it is being removed, until ctx ends.
 func (m *Member) handOverWhenLeaving(ctx context.Context) {
 	for {
 		_, changed := m.Cluster.Changes()
 		var again <-chan time.Time
 		if m.Roster.Leaving() {
 			m.Placement.DrainLeaders(ctx)
-			again = time.After(m.c.Election) // what could not be handed over is tried again
+			again = time.After(m.c.Election) // retry the transfers that failed
 		}
 		select {
 		case <-changed:

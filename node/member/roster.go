@@ -19,7 +19,7 @@ import (
 // OtherDirectory says what to do about a node that was a member with another data directory.
 const OtherDirectory = "it was a member with another data directory; put that directory back, " + datadir.Lost
 
-// Roster is what a node knows of the cluster's nodes, and who may talk to it. Methods may be called from any
+// Roster is what a node knows of the cluster's nodes, and decides which may connect to it. Methods may be called from any
 // goroutine.
 type Roster struct {
 	self uint64
@@ -27,8 +27,8 @@ type Roster struct {
 	replica uint64
 	// joined says that the node joined a cluster that was there.
 	joined bool
-	// first are the cluster's first nodes, or those that were members when this one joined, by id. Until
-	// the state has a cluster they are all that is known. The place of a first node, from 1, is the id of its replicas.
+	// first are the cluster's initial members, or the members at the time this node joined, in ID order. They are the only
+	// known nodes until the state has a cluster. An initial member's position in the list, from 1, is its replica ID.
 	first []datadir.Member
 	// system is the system shard's state on this node.
 	system *system.Machine
@@ -40,8 +40,8 @@ type Roster struct {
 	foundingVersion uint32
 
 	mu sync.Mutex
-	// newer are nodes that this one does not know and that have proved to know more of the members than it does, by id;
-	// protected by mu.
+	// newer are the nodes, by ID, that this one does not know and that have shown a newer membership version; protected by
+	// mu.
 	newer map[uint64]peer.Hello
 	// refusals holds the nodes of which this one is no part of the cluster; protected by
 	// mu.
@@ -100,10 +100,10 @@ func (r *Roster) born() map[uint64]uint64 {
 	return members
 }
 
-// Nodes returns the members' ids, in rising order where the state has a cluster.
+// Nodes returns the members' ids, in rising order if the state has a cluster.
 func (r *Roster) Nodes() []uint64 { return r.nodesOf(r.system.State()) }
 
-// nodesOf is nodes for who has read a state already: a later one may have others.
+// nodesOf is Nodes for a caller that has already read a state. A later state may have other members.
 func (r *Roster) nodesOf(state *system.State) (nodes []uint64) {
 	if state.Cluster.ID != 0 {
 		for _, n := range state.SortedNodes() {
@@ -117,7 +117,7 @@ func (r *Roster) nodesOf(state *system.State) (nodes []uint64) {
 	return nodes
 }
 
-// reachable returns the members and the nodes that are let in since they know more of them.
+// reachable returns the members, and the nodes that were admitted because they know a newer membership.
 func (r *Roster) reachable() []uint64 {
 	state := r.system.State()
 	r.mu.Lock()
@@ -131,7 +131,7 @@ func (r *Roster) reachable() []uint64 {
 	return nodes
 }
 
-// knowsMore returns what a node has said that knows more of the members than a state, false if none has. r.mu must be held.
+// knowsMore returns a node's hello if it knows a newer membership than state. r.mu must be held.
 func (r *Roster) knowsMore(state *system.State, node uint64) (h peer.Hello, ok bool) {
 	h, ok = r.newer[node]
 	return h, ok && h.Version > state.Cluster.Members
@@ -187,7 +187,7 @@ func (r *Roster) ReplicaOf(shardID, node uint64) uint64 {
 	return replicaOf(r.first, node)
 }
 
-// Name returns a node's name, or its id where it has none yet.
+// Name returns a node's name, or its ID if it has none yet.
 func (r *Roster) Name(node uint64) string {
 	name := r.system.State().Nodes[node].Name
 	if at := replicaOf(r.first, node); name == "" && at > 0 {
@@ -199,8 +199,7 @@ func (r *Roster) Name(node uint64) string {
 // Leaving reports whether this node is being removed.
 func (r *Roster) Leaving() bool { return r.system.State().Nodes[r.self].Leaving }
 
-// URLs returns where a node is reached: where the cluster says, and before there is one
-// where the flags say.
+// URLs returns a node's peer URLs: those in the cluster's state, or those from the flags until there is a cluster.
 func (r *Roster) URLs(node uint64) []string {
 	state := r.system.State()
 	if known, ok := state.Nodes[node]; ok {
@@ -218,7 +217,7 @@ func (r *Roster) URLs(node uint64) []string {
 	return nil
 }
 
-// Says is what this node says of the members to another.
+// Says returns the membership information that this node sends to another.
 func (r *Roster) Says(other uint64) peer.Membership {
 	state := r.system.State()
 	return peer.Membership{
@@ -227,8 +226,8 @@ func (r *Roster) Says(other uint64) peer.Membership {
 	}
 }
 
-// Admit judges another node. A node that was announced with another data directory is
-// turned away for good: it may have voted, and does not know it any more. So is one that was removed.
+// Admit decides whether another node may connect. It permanently rejects a removed node. It does the same for a node that
+// was announced with another data directory, which may have voted and forgotten that.
 func (r *Roster) Admit(h peer.Hello) error {
 	self := localNode{ID: r.self, DataDirID: r.dataDirID, Joined: r.joined}
 	for _, m := range r.first {
@@ -265,10 +264,9 @@ func (r *Roster) credential(state *system.State, node uint64) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// refused notes that another node does not let this one in, and returns an error if there
-// is no hope: it says so for good, or so many take this node for one of another cluster
-// that the rest is no quorum. A node that knows its cluster knows its secret: there, who can't
-// prove to know it too is somebody else at another node's address.
+// refused records that another node has rejected this one. It returns an error if retrying is pointless: the rejection is
+// permanent, or so many nodes see this one as part of another cluster that the rest is no quorum. A node that knows its
+// cluster also knows its secret, so it ignores a peer that cannot authenticate: that is a stranger at a member's address.
 func (r *Roster) refused(e *peer.RefusedError) error {
 	if !e.Proved && r.system.State().Cluster.ID != 0 {
 		return nil

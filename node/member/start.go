@@ -204,8 +204,8 @@ func (m *Member) records(self system.NodeRecord) []system.NodeRecord {
 	return all
 }
 
-// awaitDescriptors waits until this node holds a state of each data shard. Only one that is being removed may not: it may never
-// get one, and serves nobody until it hears that it has been removed.
+// awaitDescriptors waits until this node holds a state of each data shard. Only one that is being removed may not: it may
+// never get one, and serves nobody until it learns of its removal.
 func (m *Member) awaitDescriptors(ctx context.Context) error {
 	stop := sayWaiting(ctx, func() {
 		m.log.Warn("waiting for local replicas to receive their initial state", slog.Any("shards", m.Replicas.Lacking()), slog.Bool("being_removed", m.Roster.Leaving()))

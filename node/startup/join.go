@@ -23,8 +23,8 @@ import (
 // joinPause is the time between two rounds of join requests.
 const joinPause = time.Second
 
-// joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good.
-// instance is that of the node's data directory.
+// joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good. dataDirID
+// identifies the node's data directory.
 func (s *Startup) joinCluster(ctx context.Context, dataDirID string) (_ datadir.Identity, err error) {
 	c := s.c.Flags
 	if err := join.CheckJoinable(c); err != nil {
@@ -89,7 +89,7 @@ func (s *Startup) askToJoin(ctx context.Context, ask *join.Client, to datadir.Me
 	return id, err
 }
 
-// newJoiner returns the join client of a data directory's instance.
+// newJoiner returns the join client for a data directory ID.
 func (s *Startup) newJoiner(dataDirID string, secure ports.PeerTLS) *join.Client {
 	return join.NewClient(join.Config{Flags: s.c.Flags, TLS: secure, Redirect: s.c.RedirectPeers, Log: s.c.Log}, dataDirID)
 }

@@ -74,10 +74,9 @@ type Leaders interface {
 	// Leader returns the leader of a shard as far as this node knows, nil if it is not
 	// known or is this node's own replica.
 	Leader(shardID uint64) Leader
-	// At returns the node that Leader is on, 0 where that is nil.
+	// At returns the node of Leader, or 0 if that is nil.
 	At(shardID uint64) (node uint64)
-	// Open asks a node whether it still coordinates a transaction; false where it does not
-	// answer.
+	// Open asks a node whether it still coordinates a transaction. It returns false if the node does not respond.
 	Open(ctx context.Context, id commit.ID) bool
 	// CloseRevision has a node close rev for all keys of shards that it leads, in one call.
 	// It returns a log index for each shard that has closed rev in time.

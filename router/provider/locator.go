@@ -27,8 +27,8 @@ type Status struct {
 // Target is a provider to send calls to.
 type Target struct {
 	Node uint64
-	// Over ends when the node is unresponsive or another has taken its place. Idempotent calls should then
-	// be abandoned and retried.
+	// Over ends when the node is unresponsive or another has replaced it. Idempotent calls should then be abandoned and
+	// retried.
 	Over context.Context //nolint:containedctx // its lifetime is the target's
 }
 

@@ -18,13 +18,13 @@ type Mesh interface {
 type client struct {
 	mesh Mesh
 	node uint64
-	// over ends when this node's replica hears of the leader of a later term.
+	// over ends when this node's replica learns of the leader of a later term.
 	over context.Context //nolint:containedctx // lives as long as the term is thought to
 }
 
-// roundTrip makes one call. One that may be repeated is given up when the term is over,
-// since a node that stands still answers nothing. It is not while no leader is known: where
-// links are late a node misses its leader now and then, and no call would ever end.
+// roundTrip makes one call. An idempotent call is abandoned when the term is over, because a stalled node never responds.
+// It is not abandoned merely because no leader is known: on high-latency links a node loses sight of its leader now and
+// then, and no call would ever complete.
 func (l *client) roundTrip(ctx context.Context, repeatable bool, request []byte) (reader, error) {
 	if repeatable {
 		var cancel context.CancelCauseFunc
@@ -58,15 +58,15 @@ func openAnswer(answer []byte, repeatable bool) (reader, error) {
 	return reader{rest: result}, err
 }
 
-// cutShort reports whether a leader gave a call up without knowing what becomes of it. The
-// contexts are the leader's: this node's call has not ended.
+// cutShort reports whether a leader abandoned a call without knowing its outcome. The context errors are the leader's:
+// this node's call has not ended.
 func cutShort(err error) bool {
 	return errors.Is(err, raft.ErrStopped) || errors.Is(err, raft.ErrTimeout) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// openOutcome is for a call that must not be repeated, after an error that does not say that
-// nothing was proposed: one without a name may come from anywhere.
+// openOutcome marks the outcome of a non-idempotent call as unknown. It is for errors that do not rule out a proposal; an
+// unrecognized error may come from anywhere.
 func openOutcome(err error) error { return fmt.Errorf("%w (%v)", raft.ErrTimeout, err) } //nolint:errorlint // the cause is the leader's
 
 // ask calls a particular node, which need not lead any shard.

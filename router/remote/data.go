@@ -26,8 +26,8 @@ type Leaders struct {
 
 var _ leader.Leaders = (*Leaders)(nil)
 
-// Applied returns the index of the log up to which a node has applied a shard. A
-// node that answers is there to take over its leadership.
+// Applied returns the log index up to which a node has applied a shard. A node that responds is available to take over its
+// leadership.
 func (l *Leaders) Applied(ctx context.Context, node, shardID uint64) (index uint64, err error) {
 	r, err := ask(ctx, l.Mesh, node, binary.AppendUvarint([]byte{methodApplied}, shardID))
 	if err != nil {
@@ -124,23 +124,23 @@ func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, arg
 	return l.roundTrip(ctx, repeatable, request)
 }
 
-// Take hands a step of a transaction to the leader. What came of it this node's replica tells.
+// Take sends a step of a transaction to the leader. This node's replica reports the outcome.
 func (l *remoteLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
 	return l.data.ForwardStep(ctx, l.forward, g, s)
 }
 
-// Finish is the leader's.
+// Finish calls the leader's Finish.
 func (l *shardCalls) Finish(ctx context.Context, list []commit.Finish) error {
 	_, err := l.call(ctx, true, methodFinish, func(dst []byte) []byte { return commit.AppendFinishes(dst, list) })
 	return err
 }
 
-// Abort is the leader's.
+// Abort calls the leader's Abort.
 func (l *shardCalls) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.outcome(ctx, methodAbort, id)
 }
 
-// ResolveTransaction is the leader's.
+// ResolveTransaction calls the leader's ResolveTransaction.
 func (l *shardCalls) ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error) {
 	return l.outcome(ctx, methodResolveTransaction, id)
 }
@@ -167,7 +167,7 @@ func (l *remoteLeader) forward(ctx context.Context, s shard.Sent) error {
 	return err
 }
 
-// index makes a call that may be repeated and whose result is an index of the log.
+// index makes an idempotent call whose result is a log index.
 func (l *shardCalls) index(ctx context.Context, method byte, args func([]byte) []byte) (uint64, error) {
 	r, err := l.call(ctx, true, method, args)
 	if err != nil {
@@ -177,7 +177,7 @@ func (l *shardCalls) index(ctx context.Context, method byte, args func([]byte) [
 	return index, r.done()
 }
 
-// Confirm proves that the leader leads.
+// Confirm confirms the leadership with a read barrier.
 func (l *shardCalls) Confirm(ctx context.Context) (index uint64, err error) {
 	return l.index(ctx, methodConfirm, nil)
 }
@@ -187,7 +187,7 @@ func (l *remoteLeader) CommitBound(ctx context.Context) (index uint64, err error
 	return l.index(ctx, methodCommitBound, nil)
 }
 
-// CloseRevision is the leader's.
+// CloseRevision calls the leader's CloseRevision.
 func (l *shardCalls) CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error) {
 	return l.index(ctx, methodCloseRevision, func(dst []byte) []byte {
 		return appendSpans(binary.AppendVarint(dst, rev), reads)
@@ -217,7 +217,7 @@ func (l *shardCalls) Renew(ctx context.Context, epoch shard.AuthEpoch, id int64)
 	return ttl, r.done()
 }
 
-// RenewAhead renews a lease, without a proof.
+// RenewAhead renews a lease, without a read barrier.
 func (l *shardCalls) RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id int64) (a shard.Ahead, err error) {
 	r, err := l.call(ctx, true, methodRenewAhead, func(dst []byte) []byte { return appendEpoch(binary.AppendVarint(dst, id), epoch) })
 	if err != nil {
@@ -228,7 +228,7 @@ func (l *shardCalls) RenewAhead(ctx context.Context, epoch shard.AuthEpoch, id i
 	return a, r.done()
 }
 
-// TimeToLive asks for a lease's life.
+// TimeToLive returns a lease's record and remaining time.
 func (l *shardCalls) TimeToLive(ctx context.Context, epoch shard.AuthEpoch, id int64, attached bool) (life shard.LeaseLife, found bool, err error) {
 	r, err := l.call(ctx, true, methodTimeToLive, func(dst []byte) []byte {
 		return appendEpoch(appendBool(binary.AppendVarint(dst, id), attached), epoch)
@@ -246,7 +246,7 @@ func (l *shardCalls) AwaitEnded(ctx context.Context, id int64) error {
 	return err
 }
 
-// Register has the home of a lease note that a shard may have keys of it.
+// Register records at a lease's owning shard that another shard may have keys attached to it.
 func (l *shardCalls) Register(ctx context.Context, id int64, shardID uint64) (incarnation uint64, err error) {
 	r, err := l.call(ctx, true, methodRegister, func(dst []byte) []byte {
 		return binary.AppendUvarint(binary.AppendVarint(dst, id), shardID)
@@ -258,8 +258,7 @@ func (l *shardCalls) Register(ctx context.Context, id int64, shardID uint64) (in
 	return incarnation, r.done()
 }
 
-// Drop deletes the keys of leases whose end is decided. What was deleted twice was deleted
-// once, so that the call may be repeated.
+// Drop deletes the keys of leases whose end is decided. It is idempotent.
 func (l *shardCalls) Drop(ctx context.Context, ended []lease.Ref) error {
 	_, err := l.call(ctx, true, methodDrop, func(dst []byte) []byte { return appendRefs(dst, ended) })
 	return err
@@ -291,7 +290,7 @@ func appendLife(dst []byte, l *shard.LeaseLife) []byte {
 	dst = binary.AppendVarint(binary.AppendVarint(dst, l.ID), l.TTL)
 	dst = binary.AppendVarint(binary.AppendUvarint(dst, l.Incarnation), int64(l.Checkpoint))
 	dst = binary.AppendVarint(appendBool(dst, l.Ending), int64(l.Remaining))
-	// No keys are told from none asked for.
+	// A count of 0 means that the keys were not requested, and 1 that there are none.
 	count := uint64(0)
 	if l.Keys != nil {
 		count = uint64(len(l.Keys)) + 1

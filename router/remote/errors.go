@@ -14,15 +14,14 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Codes of answers. The numbers are spoken between versions, so that they never change.
-// Package relay reserves the codes and methods from 200 to 209.
+// Response codes. They are part of the protocol between versions, so they never change. Package relay reserves the codes
+// and methods from 200 to 209.
 const (
 	codeOK    byte = 0
 	codeOther byte = 255
 )
 
-// known are the errors that callers tell apart. The text of one that says more than its
-// name travels behind the code.
+// known are the errors that callers distinguish. The error's text, which may add details, follows the code.
 var known = []struct {
 	code byte
 	err  error
@@ -78,7 +77,7 @@ var known = []struct {
 	{94, budget.ErrTooMuchWork},
 }
 
-// failedAnswer returns the answer of a call that failed.
+// failedAnswer returns the response of a call that failed.
 func failedAnswer(err error) []byte {
 	code := codeOther
 	for _, k := range known {
@@ -92,13 +91,13 @@ func failedAnswer(err error) []byte {
 
 var errMalformed = errors.New("malformed message")
 
-// failure is an error of another node that is not one of those that callers tell apart.
+// failure is an error of another node that is not in known.
 type failure struct{ text string }
 
 // Error returns what the other node said.
 func (f failure) Error() string { return f.text }
 
-// open returns the result in an answer, or the error.
+// open returns the result in a response, or the error.
 func open(answer []byte) ([]byte, error) {
 	if len(answer) == 0 {
 		return nil, errMalformed

@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
 
-// The types of a write's result. The numbers are spoken between versions, so they never change.
+// The types of a write's result. The numbers are part of the protocol between versions, so they never change.
 const (
 	wrotePut        uint64 = 1
 	wroteDelete     uint64 = 2

@@ -29,7 +29,7 @@ type Server struct {
 	TakeOver func(shardID uint64, from raft.Leader)
 	// Missed, if not nil, reports whether this node misses another.
 	Missed func(node uint64) bool
-	// Waits tells what clients wait for here; nil until clients are served.
+	// Waits returns the waits of clients on this node; nil until clients are served.
 	Waits func(clients []string) []deadlock.Wait
 	// Open, if not nil, reports whether this node coordinates a transaction.
 	Open func(id commit.ID) bool

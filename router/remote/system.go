@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// What the result of a command of the system shard is.
+// The result types of a system shard command.
 const (
 	resultNone  uint64 = 0
 	resultFalse uint64 = 1
@@ -51,7 +51,7 @@ func (l *systemLeader) Propose(ctx context.Context, kind raft.Kind, payload []by
 	return result, index, nil
 }
 
-// Confirm proves that the leader leads.
+// Confirm confirms the leadership with a read barrier.
 func (l *systemLeader) Confirm(ctx context.Context) (index uint64, err error) {
 	r, err := l.roundTrip(ctx, true, []byte{methodSystemConfirm})
 	if err != nil {

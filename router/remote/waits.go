@@ -23,7 +23,7 @@ func Waits(ctx context.Context, mesh Mesh, node uint64, clients []string) ([]dea
 	return waits, r.done()
 }
 
-// waits answers what clients wait for here.
+// waits returns the waits of clients on this node.
 func (s *Server) waits(_ context.Context, r *reader) ([]byte, error) {
 	clients := list(r, r.count(1), func() string { return string(r.bytes()) })
 	if err := r.done(); err != nil {
@@ -35,8 +35,7 @@ func (s *Server) waits(_ context.Context, r *reader) ([]byte, error) {
 	return appendWaits([]byte{codeOK}, s.Waits(clients)), nil
 }
 
-// Each wait and each place is a message of its own, behind whose parts a later version may put
-// more.
+// Each wait and each queue entry is a separate message, so that a later version can append fields to it.
 
 func appendWaits(dst []byte, waits []deadlock.Wait) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(waits)))

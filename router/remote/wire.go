@@ -20,7 +20,7 @@ func appendBytes(dst, b []byte) []byte {
 }
 
 func appendSpans(dst []byte, spans []keys.Span) []byte {
-	// All keys are told from none by a count of 0.
+	// A count of 0 means all keys, and 1 means none.
 	if spans == nil {
 		return binary.AppendUvarint(dst, 0)
 	}
@@ -35,8 +35,7 @@ func appendEpoch(dst []byte, epoch shard.AuthEpoch) []byte {
 	return binary.AppendUvarint(dst, uint64(epoch))
 }
 
-// reader takes a message apart. What follows a malformed part reads as zero, and done
-// says so.
+// reader decodes a message. After a malformed field, all reads return zero and done returns an error.
 type reader struct {
 	rest []byte
 	bad  bool
@@ -75,12 +74,12 @@ func (r *reader) bytes() []byte {
 	return b
 }
 
-// count returns how many things follow, each at least so many bytes long.
+// count reads the number of items that follow, each of which has at least least bytes.
 func (r *reader) count(least int) int {
 	return r.atMost(r.uvarint(), least)
 }
 
-// atMost returns n, unless the rest can't hold so many things of at least so many bytes each.
+// atMost returns n, unless the rest of the message is too short for n items of least bytes each.
 func (r *reader) atMost(n uint64, least int) int {
 	if n > uint64(len(r.rest)/least) {
 		r.bad, r.rest = true, nil
@@ -89,8 +88,8 @@ func (r *reader) atMost(n uint64, least int) int {
 	return int(n) //nolint:gosec // at most the length of the rest
 }
 
-// list reads things, and stops where they can't be read. A count that is a lie costs no more
-// memory than what was read.
+// list reads count items, and stops at the first malformed one. A false count costs no more memory than the items that
+// were read.
 func list[T any](r *reader, count int, read func() T) []T {
 	all := make([]T, 0, min(count, 1024))
 	for range count {
@@ -114,8 +113,7 @@ func (r *reader) spans() []keys.Span {
 // epoch reads what appendEpoch wrote.
 func (r *reader) epoch() shard.AuthEpoch { return shard.AuthEpoch(r.uvarint()) }
 
-// done reports an error if a part of the message was missing or malformed. What follows the
-// parts that this version knows is of a later one, and is left alone.
+// done returns an error if a field was missing or malformed. It ignores trailing fields, which belong to a later version.
 func (r *reader) done() error {
 	if r.bad {
 		return errMalformed

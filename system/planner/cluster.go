@@ -26,7 +26,7 @@ type Cluster struct {
 	Shards []Shard
 	// Previous are the copysets of the previous plan, or nil. They are kept until the shards have reached them.
 	Previous [][]uint64
-	// ResolveTransaction says that the members and the operator's changes have been stable for a while.
+	// Settled says that the members and the operator's changes have been stable for a while.
 	Settled bool
 	// Resharding says that a split or merge is running, and ReshardBackoff that one has failed recently.
 	Resharding, ReshardBackoff bool

@@ -7,27 +7,27 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Index finds what was entered with spans by the keys that these have. Single keys are found without
-// a look at the others; of other spans each is looked at. An index may be read from several sides while nobody
-// changes it. A copy shares what neither has changed since.
+// Index maps spans to values, and finds the values whose spans overlap a given one. Single keys are looked up in a tree;
+// all other spans are scanned. Concurrent reads are safe while nobody changes the index. Copies share their unchanged
+// parts.
 type Index[T any] struct {
 	points, ranges *btree.BTreeG[*Entry[T]]
 	// last is the newest entry's seq.
 	last uint64
 }
 
-// Entry is a span and what was entered with it. It is immutable.
+// Entry is a span and its value. It is immutable.
 type Entry[T any] struct {
 	span  Span
 	value T
-	// seq tells apart what was entered with spans of the same start.
+	// seq distinguishes entries whose spans have the same start.
 	seq uint64
 }
 
-// indexDegree is that of the trees: small, so that little is copied where copies are made often.
+// indexDegree is the degree of the trees. It is small so that copy-on-write stays cheap if the index is copied often.
 const indexDegree = 16
 
-// NewIndex returns an index of nothing.
+// NewIndex returns an empty index.
 func NewIndex[T any]() *Index[T] {
 	tree := func() *btree.BTreeG[*Entry[T]] {
 		return btree.NewBTreeGOptions(func(a, b *Entry[T]) bool {
@@ -42,7 +42,7 @@ func (x *Index[T]) Copy() *Index[T] {
 	return &Index[T]{points: x.points.Copy(), ranges: x.ranges.Copy(), last: x.last}
 }
 
-// Add enters v with a span, until Remove of what it returns. It shares the span's slices.
+// Add inserts v under a span, and returns the entry to pass to Remove. It shares the span's slices.
 func (x *Index[T]) Add(span Span, v T) *Entry[T] {
 	x.last++
 	e := &Entry[T]{span: span, value: v, seq: x.last}
@@ -60,8 +60,7 @@ func (x *Index[T]) of(e *Entry[T]) *btree.BTreeG[*Entry[T]] {
 	return x.ranges
 }
 
-// Find calls fn for what was entered with spans that have a key of span, until fn returns true, and reports
-// whether it did.
+// Find calls fn for each value whose span overlaps span, until fn returns true, and reports whether it did.
 func (x *Index[T]) Find(span Span, fn func(T) bool) (found bool) {
 	if span.Empty() {
 		return false

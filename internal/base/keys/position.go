@@ -29,8 +29,7 @@ func ComparePosition(position, key []byte) int {
 	return bytes.Compare(position[1:], key)
 }
 
-// EndPosition returns the position behind the users' keys below end; an empty
-// end stands for all keys.
+// EndPosition returns the position after the users' keys below end; an empty end stands for all keys.
 func EndPosition(end []byte) []byte {
 	if len(end) == 0 {
 		return []byte{keySection + 1}

@@ -7,32 +7,30 @@ import (
 	"sync"
 )
 
-// maxAttempts bounds the attempts of a share that run side by side. A second one lets
-// callers that come while the first is on its way go sooner than with the one after.
+// maxAttempts bounds a share's concurrent attempts. With a second one, callers that arrive while the first is in flight
+// need not wait for it to finish.
 const maxAttempts = 2
 
-// Share joins the questions of callers. Each gets the answer to a question that holds its
-// own, of an attempt that began after it came. The fields are set before the first call.
+// Share coalesces the requests of callers. Each gets the response to a request that covers its own, from an attempt that
+// started after its call. The fields must be set before the first call.
 type Share[Q, A any] struct {
-	// Join returns a question whose answer answers both.
+	// Join returns a request whose response serves both arguments.
 	Join func(Q, Q) Q
-	// Ask makes an attempt. ctx is none of the callers'.
+	// Ask makes an attempt. ctx does not belong to any caller.
 	Ask func(ctx context.Context, q Q) (A, error)
-	// Go runs fn in a goroutine and gives it the context of the attempts, or says why it
-	// does not.
+	// Go runs fn in a goroutine with the context for attempts, or returns an error if it cannot.
 	Go func(fn func(ctx context.Context)) error
 
 	mu sync.Mutex
-	// running counts the attempts under way, next is the one that callers join until it
-	// begins; protected by mu.
+	// running counts the attempts in flight. next is the attempt that callers join until it starts. mu protects both.
 	running int
 	next    *attempt[Q, A]
 }
 
-// Same is Join where all ask for the same.
+// Same is the Join function for identical requests.
 func Same[Q any](_, q Q) Q { return q }
 
-// attempt is one attempt and what came of it.
+// attempt is one attempt and its result.
 type attempt[Q, A any] struct {
 	question Q
 	done     chan struct{}
@@ -58,7 +56,7 @@ func (s *Share[Q, A]) Get(ctx context.Context, q Q) (a A, err error) {
 	}
 }
 
-// enter adds a question to the next attempt, and begins it if that may be.
+// enter adds a request to the next attempt, and starts that unless maxAttempts are in flight.
 func (s *Share[Q, A]) enter(q Q) (mine *attempt[Q, A], err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -30,8 +30,8 @@ const (
 	letterEnd     byte = 'e'
 )
 
-// Align is what the length of a backup is a multiple of when zeros follow its end, without the
-// SHA-256 behind it. Clients of etcd take any other length for a broken transfer.
+// Align is the multiple to which zeros pad a backup's length, not counting the SHA-256 that follows. etcd's clients treat
+// any other length as a broken transfer.
 const Align = 512
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

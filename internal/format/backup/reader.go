@@ -21,8 +21,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
-// Contents hears of the records of a backup, in their order. What is nil is not asked for. An
-// error ends the reading. No backup is known to be whole before Read has returned.
+// Contents has the callbacks that receive a backup's records, in order. Nil callbacks are skipped. An error stops the
+// read. A backup is not known to be intact until Read has returned.
 type Contents struct {
 	// Revision comes first.
 	Revision func(rev int64) error
@@ -41,7 +41,7 @@ type Summary struct {
 	// Hash is the CRC-32C of the end record.
 	Hash     uint32
 	Revision int64
-	// Bump is by how much revisions must go on above Revision at least: 0, but for a backup that was
+	// Bump is the minimum by which a restore must raise the revision above Revision. It is 0 unless the backup was
 	// recovered from data directories.
 	Bump int64
 	// ClusterVersion is that of the cluster that the backup is from. It is 0 if a release before version 11 wrote it.
@@ -113,7 +113,7 @@ type reader struct {
 	to      Contents
 }
 
-// head reads what stands before the records.
+// head reads the header that precedes the records.
 func (r *reader) head() error {
 	first, err := r.in.Peek(len(magic))
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull) {
@@ -210,7 +210,7 @@ func (r *reader) take(letter byte, body []byte) (err error) {
 		r.summary.Keys++
 		return hand(body, &mvccpb.KeyValue{}, r.to.Key)
 	case 0:
-		// So the padding begins, which stands behind the end.
+		// A zero starts the padding, which belongs after the end record.
 		return fmt.Errorf("%w: found zeros instead of a record", ErrDamaged)
 	}
 	return nil
@@ -227,7 +227,7 @@ func (r *reader) quota(body []byte) error {
 	return nil
 }
 
-// hand gives a message to whom asked for it.
+// hand decodes a message and passes it to its callback, if there is one.
 func hand[Message proto.Message](body []byte, m Message, to func(Message) error) error {
 	if err := proto.Unmarshal(body, m); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -238,7 +238,7 @@ func hand[Message proto.Message](body []byte, m Message, to func(Message) error)
 	return to(m)
 }
 
-// body reads so many bytes, which are good until the next call.
+// body reads size bytes, which are valid until the next call.
 func (r *reader) body(size uint64) ([]byte, error) {
 	if size > uint64(max(r.left, 0)) {
 		return nil, fmt.Errorf("%w: the last record is incomplete", ErrCut)

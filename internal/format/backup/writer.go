@@ -40,8 +40,8 @@ func NewWriter(w io.Writer, rev int64, quotas ...quota.Quota) *Writer {
 	return b
 }
 
-// Bump writes by how much revisions must go on above the backup's at least, and with everything below compacted:
-// it is not all that there was. It comes first.
+// Bump writes the minimum by which a restore must raise the revision above the backup's. The restore also compacts
+// everything below, because the backup may lack later changes. This record comes first.
 func (b *Writer) Bump(revisions int64) {
 	b.record(letterBump, binary.AppendUvarint(nil, uint64(revisions)))
 }
@@ -61,7 +61,7 @@ func (b *Writer) Layout(l Layout) {
 // Lease writes a lease. It comes before the first key that has it.
 func (b *Writer) Lease(l *pb.LeaseGrantRequest) { b.message(letterLease, l) }
 
-// Auth writes whether users are checked, and of which revision they are.
+// Auth writes whether authentication is enabled, and the auth revision.
 func (b *Writer) Auth(s *pb.AuthStatusResponse) { b.message(letterAuth, s) }
 
 // Role writes a role.
@@ -70,7 +70,7 @@ func (b *Writer) Role(r *authpb.Role) { b.message(letterRole, r) }
 // User writes a user, with the hash of the password.
 func (b *Writer) User(u *authpb.User) { b.message(letterUser, u) }
 
-// Users writes whether users are checked, roles and users, as auth.State.Messages returns them.
+// Users writes the auth status, roles and users, as auth.State.Messages returns them.
 func (b *Writer) Users(s *pb.AuthStatusResponse, roles []*authpb.Role, users []*authpb.User) {
 	b.Auth(s)
 	for _, r := range roles {

@@ -34,8 +34,8 @@ type Records struct {
 	prefix, deltaPrefix []byte
 	// merged are the records that have their own keys in Pebble.
 	merged map[string]struct{}
-	// changes are those since the last merge, oldest first: a key and a value each, behind their lengths as
-	// uvarints. An empty value deletes.
+	// changes are those since the last merge, oldest first: a key and a value each, preceded by their lengths as uvarints.
+	// An empty value deletes.
 	changes []byte
 	// deltas counts those in Pebble, which are numbered from 0. Invariant: together they are changes[:written].
 	deltas, written int
@@ -75,7 +75,7 @@ func Load(db pebble.Reader, prefix []byte, tag byte) (*Records, map[string][]byt
 	return r, values, nil
 }
 
-// Set writes a record, in the place of the one that has its key. The value must not be empty. Both are copied.
+// Set writes a record, replacing any with the same key. The value must not be empty. Both are copied.
 func (r *Records) Set(key, value []byte) {
 	r.changes = protowire.AppendBytes(protowire.AppendBytes(r.changes, key), value)
 }

@@ -16,8 +16,7 @@ const (
 	FirstDataShard = 2
 )
 
-// Span is a run of positions that one shard owns: from Start up to the next
-// piece's.
+// Span is a run of positions that one shard owns: from Start up to the next span's.
 type Span struct {
 	Start []byte `json:"start"`
 	Shard uint64 `json:"shard"`
@@ -25,12 +24,11 @@ type Span struct {
 
 // Map is the placement map.
 //
-// Invariant: unless it is empty, the first piece starts at the empty position
-// and starts strictly rise, so that every position has one owner.
+// Invariant: unless it is empty, the first span starts at the empty position and starts strictly rise, so that every
+// position has one owner.
 type Map []Span
 
-// Locate returns the pieces that the positions in [start, end) touch. An empty
-// end stands for all positions from start.
+// Locate returns the spans that the positions in [start, end) touch. An empty end stands for all positions from start.
 func (m Map) Locate(start, end []byte) []Span {
 	first := sort.Search(len(m), func(i int) bool { return bytes.Compare(m[i].Start, start) > 0 }) - 1
 	if first < 0 {

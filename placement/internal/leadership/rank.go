@@ -90,7 +90,7 @@ func (s shardView) admits(v voter, why reason) bool {
 	case departure:
 		return true
 	case slowness:
-		// A slow leader sends heartbeats too rarely to judge a follower by its silence.
+		// A slow leader sends heartbeats too rarely to assess a follower by its silence.
 		return v.fast && v.caughtUp
 	case improvement:
 		// The leader's own probation must not count: its peers may already trust it, and would return the shard.

@@ -44,7 +44,7 @@ type plan struct {
 	wanted map[uint64]want
 	// have are the shard's members.
 	have raft.Members
-	// self is the leader's replica. It is never removed: it hands over first.
+	// self is the leader's replica. It is never removed: it transfers the leadership first.
 	self uint64
 	// capped says that the shard has a cap on its voters.
 	capped bool
@@ -52,8 +52,8 @@ type plan struct {
 	live func(replica uint64) bool
 }
 
-// next returns the next step. done says that no step will be needed before the record changes; without a step
-// and not done something is waited for.
+// next returns the next step. done says that no step will be needed until the record changes. With neither a step nor
+// done, the plan is waiting for something.
 func (p plan) next() (s step, done bool) {
 	ids := slices.Sorted(maps.Keys(p.wanted))
 	for _, id := range ids {
@@ -96,7 +96,7 @@ func (p plan) mayDemote(id uint64) bool {
 	return id != p.self && surplus > 0 && p.keepsMajority(id) && (healthy || !p.votes(id))
 }
 
-// awaitsSuccessor reports whether a live voter should stay until a standby, which can be promoted now, has its place.
+// awaitsSuccessor reports whether a live voter should stay until a standby, which can be promoted now, has replaced it.
 func (p plan) awaitsSuccessor(id uint64) bool {
 	for other := range p.have.NonVoting {
 		if w := p.wanted[other]; p.capped && w.votes && !w.leaving && p.live(other) {
@@ -134,8 +134,8 @@ func (p plan) nextChange() (s step, done bool) {
 	return step{}, done
 }
 
-// keepsMajority reports whether those that are left when a voter is removed have a majority of live
-// ones. Who is leaving counts as dead.
+// keepsMajority reports whether a majority of the remaining voters is live after one is removed. Leaving voters count as
+// dead.
 func (p plan) keepsMajority(gone uint64) bool {
 	live, all := 0, 0
 	for id := range p.have.Voters {
@@ -150,8 +150,9 @@ func (p plan) keepsMajority(gone uint64) bool {
 	return live > all/2
 }
 
-// gainsMajority reports whether one more live voter leaves a majority of live ones. Who is leaving votes until it has been
-// removed, which it is after this step: where all that vote are leaving nobody else could ever vote.
+// gainsMajority reports whether a majority is live after one more live voter is added. Leaving voters count, because they
+// vote until their removal, which follows this step. Otherwise no replica could ever be promoted if all voters are
+// leaving.
 func (p plan) gainsMajority() bool {
 	live := 1
 	for id := range p.have.Voters {

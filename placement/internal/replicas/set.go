@@ -38,7 +38,7 @@ type Config struct {
 	// Linger is how long a removed replica, or that of a retired shard, keeps running, so that requests in flight
 	// learn their outcome.
 	Linger time.Duration
-	// Fail is told of an error after which the node must stop.
+	// Fail is called with an error after which the node must stop.
 	Fail func(error)
 	Log  *slog.Logger
 }
