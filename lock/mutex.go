@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/router"
 )
 
-// Held is a lock that its caller has, as a call of etcd's Lock service answers it.
+// Held is an acquired lock, as etcd's Lock service returns it.
 type Held struct {
 	EntryRef
 	Header *pb.ResponseHeader

@@ -92,8 +92,7 @@ func (o *observer) awaitCandidate(ctx context.Context, prefix string, rev int64)
 	return o.followLeader(ctx, leader, leader.ModRevision)
 }
 
-// watch hands what a watcher sees to see, until that has seen enough, or until a compaction
-// overtakes the watcher.
+// watch passes a watcher's batches to see, until see reports that it is done or a compaction overtakes the watcher.
 func (o *observer) watch(ctx context.Context, opts mvcc.WatchOptions, see func(*mvcc.WatchBatch) (enough bool, err error)) error {
 	o.watchers.Add(only, opts)
 	defer o.watchers.Remove(only)

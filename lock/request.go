@@ -71,7 +71,7 @@ type Request struct {
 	// error, so that a retry finds them. It requires ID, and Client or Session.
 	KeepPosition bool
 	// HoldersOnly makes a NotGrantedError list only the holders, so that its cost does not grow with the number of
-	// waiters. Its Queue.Places is then shared and must not be changed.
+	// waiters. Its Queue.Entries is then shared and must not be changed.
 	HoldersOnly bool
 	// SkipRenewal grants a free lock without renewing Session, which it requires. The grant's Life is then zero.
 	SkipRenewal bool

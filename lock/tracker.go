@@ -56,8 +56,7 @@ type tracker struct {
 	checked string
 
 	mu sync.Mutex
-	// waiters are by key; protected by mu, with what follows. Two calls of one lease wait
-	// for one key.
+	// waiters are by key. Two calls with the same lease wait for the same key. mu protects waiters and the fields below.
 	waiters map[string][]*waiter
 	// positions counts the waiters that want position reports.
 	positions int
@@ -211,7 +210,7 @@ var errReadAgain = errors.New("the queue must be read again")
 // refusedPause is the pause after a budget has refused the read of a queue.
 const refusedPause = time.Second
 
-// only is the id of a watcher that is alone.
+// only is the ID of the single watcher in a group.
 const only = 1
 
 func (tr *tracker) track(ctx context.Context) error {

@@ -16,7 +16,7 @@ type keyLock struct {
 	// id identifies the transaction. The caller chooses it and never reuses it.
 	id string
 	// bound is a revision that the transaction must commit above: the store's revision when the lock was taken, or a
-	// higher one that the caller passed to Hold.
+	// higher one that the caller passed to LockKeys.
 	bound int64
 	// Other commands may read the shared keys but not write them. They may neither read nor write the exclusive keys,
 	// which the transaction may write.

@@ -9,7 +9,7 @@ import (
 	"github.com/latchkey-db/latchkey/node/startup"
 )
 
-// openMesh connects the node to the others, and is there for those that come.
+// openMesh connects the node to its peers, and accepts their connections.
 func (n *Node) openMesh(o *Options) error {
 	id := n.dir.Identity()
 	roster := n.member.Roster

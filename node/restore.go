@@ -21,10 +21,10 @@ import (
 	"github.com/latchkey-db/latchkey/node/startup"
 )
 
-// Restore makes the data directory of a node of a new cluster that begins with a backup, which
-// has been checked and which save writes. It is called for each node with the same backup and the same of; nodes
-// for which it was called otherwise are of different clusters. It reads its copy of the backup through fsys,
-// and converts it into the tables of the node's state.
+// Restore creates the data directory for a node of a new cluster that starts from a backup. save writes the backup, which
+// has been checked. Restore must be called for each node with the same backup and the same of; otherwise the nodes belong
+// to different clusters. It reads its copy of the backup through fsys, and converts it into the tables of the node's
+// state.
 func Restore(c *config.Config, fsys vfs.FS, save func(io.Writer) error, of datadir.Restore) error {
 	of.Splits = c.InitialSplits
 	suffix := ""
@@ -56,7 +56,7 @@ func checkRestoredMembers(c *config.Config, id *datadir.Identity) error {
 		"restore again on every node with this --initial-cluster, or list only the restored members in it", ErrFewerMembers, restored, len(c.InitialCluster))
 }
 
-// loadBackup makes the state that a restored node begins with, in its first start.
+// loadBackup creates a restored node's initial state during its first start.
 func (n *Node) loadBackup(o *Options) error {
 	id := n.dir.Identity()
 	if id.Restore == nil {

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// pebbleLogger passes on what the state's Pebble has to say.
+// pebbleLogger forwards the log messages of the state's Pebble.
 type pebbleLogger struct {
 	log *slog.Logger
 	// fatal is Options.Fatal.

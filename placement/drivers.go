@@ -43,7 +43,7 @@ func (s *Service) startResharding() {
 	})
 }
 
-// driveMembers starts what makes the replicas of the shards that this node leads those of the record.
+// driveMembers starts the driver that reconciles the replicas of the shards that this node leads with the record.
 func (s *Service) driveMembers() *members.Driver {
 	return members.Start(members.Config{
 		Record: s.node.Cluster, Groups: s.node.Groups, Applied: s.node.Applied, Log: s.c.Log,

@@ -130,7 +130,7 @@ const (
 	tombstone     = 't' // follows the revision at which a key was deleted
 )
 
-// key is what the bucket of keys has a record under.
+// key returns the key of the revision's record in the key bucket.
 func (r revision) key() []byte {
 	b := append(binary.BigEndian.AppendUint64(nil, uint64(r.main)), '_')
 	return binary.BigEndian.AppendUint64(b, uint64(r.sub))
@@ -233,7 +233,7 @@ func (c *contents) meta(k, v []byte) error {
 	return err
 }
 
-// version takes the version of the database, which etcd writes since 3.6.
+// version reads the version of the database, which etcd writes since 3.6.
 func (c *contents) version(v []byte) error {
 	var major, minor int
 	if _, err := fmt.Sscanf(string(v), "%d.%d.", &major, &minor); err != nil {

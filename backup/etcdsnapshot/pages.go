@@ -37,7 +37,7 @@ func Is(in io.ReaderAt) bool {
 	return err == nil && binary.NativeEndian.Uint32(head[headBytes:]) == metaMagic
 }
 
-// meta is one of the two pages that a database begins with: the newer one counts.
+// meta is one of the two pages at the start of a database. The newer one is current.
 type meta struct {
 	pageSize               uint32
 	root, end, transaction uint64
@@ -69,8 +69,8 @@ func readMeta(in io.ReaderAt, at int64) (m meta, _ error) {
 	return m, nil
 }
 
-// findMeta returns the meta page that counts. Both must be whole: without the newer one bbolt would take
-// the state of the transaction before.
+// findMeta returns the current meta page. Both must be intact: without the newer one, bbolt would use the state of the
+// previous transaction.
 func findMeta(in io.ReaderAt) (meta, error) {
 	first, err := readMeta(in, 0)
 	if err != nil {
@@ -121,9 +121,9 @@ type pages struct {
 	order order
 }
 
-// order is that of the keys of a bucket.
+// order checks the order of a bucket's keys.
 type order struct {
-	// last is the key before the next, or one that it is not below.
+	// last is the previous key, or a lower bound of the next one.
 	last  []byte
 	bound bool
 }
@@ -142,7 +142,7 @@ type page struct {
 	flags uint16
 	count uint64
 	bytes []byte
-	// offset is that of bytes in the file.
+	// offset is the position of bytes in the file.
 	offset uint64
 }
 
@@ -204,7 +204,7 @@ func (p *page) head(i uint64) (b []byte, err error) {
 	return p.bytes[from : from+elementBytes], nil
 }
 
-// tree checks the pages from one on downwards: of the bucket of buckets, or of one of them.
+// tree checks the subtree at a page, which belongs to the root bucket if buckets is set.
 func (w *pages) tree(id uint64, depth int, buckets bool) error {
 	p, err := w.read(id)
 	switch {

@@ -23,10 +23,10 @@ var (
 	ErrNotCovered = errors.New("the data directories do not cover all shards")
 )
 
-// leaveOut says what to do about a directory of which nothing can be taken.
+// leaveOut is the advice for a directory from which nothing can be recovered.
 const leaveOut = "omit this directory if the others have its data"
 
-// Shard says what is taken of a shard.
+// Shard describes the recovered data of a shard.
 type Shard struct {
 	ID uint64
 	// Path is the directory that has the newest log, and ReplicaID the replica there.
@@ -35,7 +35,7 @@ type Shard struct {
 	// Last is the last entry of its log, and Replayed how many entries its state had not applied.
 	Last     raft.Position
 	Replayed uint64
-	// Revision is that of its keys, 0 of the system shard.
+	// Revision is the revision of its keys. It is 0 for the system shard.
 	Revision int64
 	// Seen is how many replicas that vote were looked at, and Replicas how many the shard has.
 	Seen, Replicas int
@@ -59,7 +59,7 @@ type Damaged struct {
 	Reason  error
 }
 
-// Recovered is what was left of a cluster.
+// Recovered is the surviving data of a cluster.
 type Recovered struct {
 	// Shards are the system shard and the data shards, by id.
 	Shards     []Shard
@@ -107,10 +107,10 @@ func Salvageable(err error) bool {
 // stopWait is how long Recover waits for its work to stop.
 const stopWait = 3 * time.Second
 
-// Recover puts together what is left of a cluster in directories. Close gives them back.
+// Recover assembles a cluster's surviving data from directories. Close releases them.
 //
-// It returns soon after ctx ends or a working copy cannot be written. Pebble cannot interrupt a write, so the
-// directories may then stay in use for longer.
+// It returns soon after ctx ends or a working copy cannot be written. Pebble cannot interrupt a write, so the directories
+// may then stay in use for longer.
 func Recover(ctx context.Context, directories []Directory, o Options) (*Recovered, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -245,7 +245,7 @@ func (r *Recovered) noteDamage(replica *replica, host string) {
 	delete(replica.of.replicas[host], id)
 }
 
-// took notes what is taken of a shard, whose replicas are on a host of this name.
+// took records the replica from which a shard is recovered. host names the Raft host of the shard's replicas.
 func (r *Recovered) took(from *replica, host string, rev int64) error {
 	s := Shard{
 		ID: from.Replica().ShardID(), Path: from.of.Path, ReplicaID: from.Replica().ReplicaID(),

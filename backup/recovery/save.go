@@ -11,8 +11,8 @@ import (
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Bump is by how much revisions go on above those that are left: more than any cluster can have written that
-// nothing is left of. Fencing tokens that the lost nodes gave out stay below all new ones.
+// Bump is added to the highest surviving revision. It exceeds the number of revisions that a cluster can have written and
+// lost, so the fencing tokens that the lost nodes issued stay below all new ones.
 const Bump = 1_000_000_000
 
 // LostTTL is the time to live, in seconds, of leases whose grants are lost.
@@ -21,7 +21,7 @@ const LostTTL = shard.LostTTL
 // chunk is about how many bytes of keys are read at a time.
 const chunk = 1 << 20
 
-// Save writes a backup of what was left, with what it takes to be restored.
+// Save writes a backup of the surviving data, with the records that a restore needs.
 func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 	return backup.Save(w, r.Revision, func(b *backup.Writer) error {
 		b.Bump(Bump)

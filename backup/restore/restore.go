@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// Options say which state is made.
+// Options configure Load.
 type Options struct {
 	// ReplicaID is that of the node's replicas.
 	ReplicaID uint64

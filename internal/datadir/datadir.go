@@ -1,5 +1,5 @@
-// Package datadir owns what a data directory says of itself: who its node is,
-// and what was decided at the first start and can never change.
+// Package datadir owns a data directory's metadata: its node's identity, and the
+// settings that are fixed at the first start.
 //
 //	LOCK          held while a process uses the directory
 //	node.json     the identity, written whole or not at all
@@ -64,7 +64,7 @@ const (
 	lostAndFound = "lost+found"
 )
 
-// Lost says what to do about a node whose data can't be put back.
+// Lost is the advice for a node whose data cannot be recovered.
 const Lost = "or replace the node: remove the member, add it again, and start it with an empty " +
 	"directory (etcdctl member remove, member add; see docs/operate/membership.md)"
 
@@ -84,7 +84,7 @@ var (
 	ErrNothing = errors.New("data directory contains no cluster data")
 )
 
-// Identity is what was decided at the first start.
+// Identity holds the settings that were fixed at the first start.
 type Identity struct {
 	// Format is the version of the layout.
 	Format int `json:"format"`
@@ -296,7 +296,7 @@ func (d *Dir) open(c Config) error {
 	return errors.Join(d.readPredecessor(), d.emptyTemp())
 }
 
-// emptyTemp removes what an earlier process left half done.
+// emptyTemp removes the temporary files of an earlier process.
 func (d *Dir) emptyTemp() error {
 	err := d.fs.RemoveAll(d.Temp())
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
@@ -323,7 +323,7 @@ func (d *Dir) read() (bool, error) {
 	return true, nil
 }
 
-// refuseParts refuses data without an identity: it would belong to nobody.
+// refuseParts rejects data without an identity, because its owner is unknown.
 func (d *Dir) refuseParts() error {
 	for _, part := range []string{raftDir, stateDir} {
 		if _, err := d.fs.Stat(d.fs.PathJoin(d.path, part)); err == nil {

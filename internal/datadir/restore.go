@@ -27,7 +27,7 @@ const (
 // ErrNotEmpty is returned if the target of a restore is not empty.
 var ErrNotEmpty = errors.New("data directory is not empty")
 
-// Restore says what a node makes of the backup that it begins with.
+// Restore describes how a node uses the backup that it starts from.
 type Restore struct {
 	// Bump, MarkCompacted and Splits are restore.Options's.
 	Bump          int64    `json:"bump,omitempty"`
@@ -110,7 +110,7 @@ func refuseUsed(path string, names []string) error {
 	return fmt.Errorf("%w: %s; pass another --data-dir, or move this one away", ErrNotEmpty, path)
 }
 
-// makeBackup makes the file of the backup and returns its SHA-256.
+// makeBackup creates the backup file and returns its SHA-256.
 func (d *Dir) makeBackup(path string, save func(io.Writer) error) (sum []byte, err error) {
 	dir := d.fs.PathJoin(d.path, restoreDir)
 	if err := makeDurably(d.fs, dir); err != nil {

@@ -16,7 +16,7 @@ var errMismatch = errors.New("the peer has another --initial-cluster, was restor
 
 var errOtherCluster = errors.New("it has another cluster than the one that removed this node; to join it, empty this node's data directory")
 
-// Discover replaces Check for a node with the state auto whose directory is datadir.Identity.Unbound. listed are
+// Discover replaces Check for a node with the state auto that has no cluster yet, or whose member was removed. listed are
 // the peers in its flags, and former is the cluster whose data it has, or 0. The results are those of Search.Run.
 func (g *Checker) Discover(ctx context.Context, listed []datadir.Member, former uint64,
 	join func(context.Context, datadir.Member) (datadir.Identity, error),

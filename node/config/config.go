@@ -105,9 +105,8 @@ type Config struct {
 	// for the default.
 	ProgressInterval time.Duration
 
-	// CompactionMode says what automatic compaction keeps: versions of the last
-	// CompactionPeriod, or the last CompactionRevisions revisions. With both at 0
-	// there is none; only the mode's own can be set.
+	// CompactionMode selects which versions automatic compaction keeps: those of the last CompactionPeriod, or of the last
+	// CompactionRevisions revisions. Only the mode's own field can be set. If both are 0, there is no such compaction.
 	CompactionMode      CompactionMode
 	CompactionPeriod    time.Duration
 	CompactionRevisions int64
@@ -184,7 +183,7 @@ type Tracing struct {
 type Warning struct {
 	// Setting is the flag, environment variable or key of the file, as given.
 	Setting string
-	// Text says what is to be known, in a clause without a capital.
+	// Text is the warning, as a clause that starts in lower case.
 	Text string
 }
 
@@ -225,7 +224,7 @@ const (
 	ConsoleLog LogFormat = "console"
 )
 
-// newConfig returns the configuration without any setting made.
+// newConfig returns the default configuration.
 func newConfig() *Config {
 	return &Config{
 		Name:                   "default",

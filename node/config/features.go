@@ -23,7 +23,7 @@ type feature struct {
 	group  string
 }
 
-// features returns those of etcd, and one that etcd does not need, by name, bound to c.
+// features returns etcd's features and one of Latchkey's own, by name, bound to c.
 func (c *Config) features() map[string]feature {
 	return map[string]feature{
 		"InitialCorruptCheck":          {on: &c.InitialCorruptCheck, group: allAlpha},
@@ -81,7 +81,7 @@ func (c *Config) finishFeatures() error {
 	return nil
 }
 
-// parseGates reads name=true,... Of one that comes twice the last counts.
+// parseGates parses name=true,... If a name is repeated, the last value wins.
 func parseGates(s string) (map[string]bool, error) {
 	gates := make(map[string]bool)
 	for gate := range strings.SplitSeq(s, ",") {

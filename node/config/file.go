@@ -13,7 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// file makes the settings of a configuration file. It fails only if the whole file is unusable.
+// file applies the settings of a configuration file. It fails only if the whole file is unusable.
 func (p *parser) file(path string) error {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -63,8 +63,7 @@ func oneLine(err error) error {
 	return errors.New(strings.Join(strings.Fields(err.Error()), " "))
 }
 
-// fileSettings makes the settings of one level of the file, whose keys begin
-// with prefix.
+// fileSettings applies the settings of one level of the file, whose keys begin with prefix.
 func (p *parser) fileSettings(prefix string, level map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(level)) {
 		v := level[key]

@@ -119,7 +119,7 @@ func (c *Config) checkListens() error {
 	return nil
 }
 
-// anyPort is the port of which the system makes a free one.
+// anyPort makes the operating system choose a free port.
 const anyPort = "0"
 
 func secure(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
@@ -158,8 +158,7 @@ func (c *Config) finishCluster() error {
 	return c.readCluster()
 }
 
-// readCluster reads --initial-cluster, which must agree with what this node
-// says of itself.
+// readCluster reads --initial-cluster, which must agree with this node's own settings.
 func (c *Config) readCluster() error {
 	if c.initialCluster == "" {
 		c.InitialCluster = types.URLsMap{c.Name: slices.Clone(c.AdvertisePeerURLs)}

@@ -67,8 +67,8 @@ func (p *parser) nearest(name string, called func(*option) string) string {
 	return best
 }
 
-// typing returns how many characters must be inserted, deleted, replaced, or exchanged
-// with their neighbour to make b of a.
+// typing returns the edit distance from a to b: the number of insertions, deletions, replacements and transpositions of
+// adjacent characters.
 func typing(a, b string) int {
 	// rows hold the distances of a's beginnings, the last two and the current, to b's.
 	rows := [3][]int{make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)}

@@ -25,8 +25,8 @@ type option struct {
 	asks func(string) bool
 	// normal is the value's text before anything was set.
 	normal string
-	// key is the setting's key in a configuration file, with dots between levels.
-	// Empty: the name. noKey: files can't make the setting.
+	// key is the setting's key in a configuration file, with dots between levels. If empty, it is the name. noKey means
+	// that files cannot set it.
 	key string
 	// fileOnly settings are neither flags nor environment variables, flagOnly ones
 	// nothing but flags.

@@ -22,16 +22,16 @@ var (
 // UsageError is returned for settings that no node can start with. Its text is
 // one line that names the setting.
 type UsageError struct {
-	// Err is what is wrong.
+	// Err is the cause.
 	Err error
 	// Partial has the settings that Parse could read, so that the error can be logged. It may be nil.
 	Partial *Config
 }
 
-// Error returns what is wrong.
+// Error returns the cause's text, with URLs redacted.
 func (e *UsageError) Error() string { return redact.URLs(e.Err.Error()) }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the cause.
 func (e *UsageError) Unwrap() error { return e.Err }
 
 // Parse makes a Config from a command line without the program's name and an
@@ -145,7 +145,7 @@ func (p *parser) runFile(path string, env map[string]string) (complete bool) {
 	return true
 }
 
-// set makes a setting that was given under the name setting.
+// set applies a setting that was given under the name setting.
 func (p *parser) set(o *option, setting, s string) error {
 	if err := o.value.set(s); err != nil {
 		return invalidValue(setting, s, err, o.value.set)
@@ -154,7 +154,7 @@ func (p *parser) set(o *option, setting, s string) error {
 	return nil
 }
 
-// flags makes the settings of the command line.
+// flags applies the settings of the command line.
 func (p *parser) flags(args []string) {
 	if len(args) == 1 && slices.Contains([]string{"help", "version"}, args[0]) {
 		args = []string{"--" + args[0]}
@@ -228,7 +228,7 @@ func (p *parser) envOption(name string) *option {
 	return nil
 }
 
-// environment makes the settings of env that no flag made.
+// environment applies the settings in env that no flag has set.
 func (p *parser) environment(env map[string]string) {
 	for _, prefix := range envPrefixes {
 		for _, name := range slices.Sorted(maps.Keys(env)) {

@@ -83,8 +83,7 @@ func (c *Config) peerTLSOptions() []option {
 	}
 }
 
-// checkPeerTLS checks the settings of TLS between nodes, and takes over those that are
-// one for all.
+// checkPeerTLS validates the peer TLS settings, and copies those that it shares with client TLS.
 func (c *Config) checkPeerTLS() error {
 	t := &c.PeerTLS
 	t.MinVersion, t.MaxVersion, t.CipherSuites = c.ClientTLS.MinVersion, c.ClientTLS.MaxVersion, c.ClientTLS.CipherSuites
@@ -112,8 +111,7 @@ func (c *Config) checkPeerTLS() error {
 	return nil
 }
 
-// checkTLS checks what only all settings of TLS together show. made holds the
-// names under which options were set.
+// checkTLS validates the TLS settings in combination. made holds the names under which options were set.
 func (c *Config) checkTLS(made map[string]string) error {
 	t := &c.ClientTLS
 	switch {

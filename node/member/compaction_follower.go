@@ -10,14 +10,13 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// adoptionPause lies between two attempts to make the shards take over a compaction.
+// adoptionPause is the pause between two attempts to apply a compaction to the shards.
 const adoptionPause = time.Second
 
 // compactionFollower makes the data shards take over each compaction of the cluster, which is
 // decided in the system shard.
 type compactionFollower struct {
-	// compacted returns the compaction revision and what is closed when it may have
-	// changed.
+	// compacted returns the compaction revision, and a channel that is closed when it may have changed.
 	compacted func() (rev int64, changed <-chan struct{})
 	adopt     func(ctx context.Context, rev int64) error
 	log       *slog.Logger

@@ -7,13 +7,11 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// earlyElections is how many election timeouts a node that starts waits for a quorum before
-// it serves what it can serve alone.
+// earlyElections is how many election timeouts a starting node waits for a quorum before it serves from local data.
 const earlyElections = 3
 
-// serveEarly serves clients if the node waits for a quorum for long: its own health, and
-// reads of what it holds. That takes a cluster that the node was a member of before, and a state of each shard. The
-// function that it returns ends the waiting, and says what has failed.
+// serveEarly serves health checks and reads of local data if the node has long waited for a quorum. The node must already
+// be a member and have a state of each shard. The returned function ends the wait, and returns any error.
 func (m *Member) serveEarly(ctx context.Context, serve func() error) (end func() error) {
 	if serve == nil {
 		return func() error { return nil }
@@ -23,7 +21,7 @@ func (m *Member) serveEarly(ctx context.Context, serve func() error) (end func()
 	go func() {
 		err := m.awaitEarly(ctx, serve)
 		if err != nil {
-			m.c.Fail(err) // nobody need wait for a quorum any more
+			m.c.Fail(err) // ends the wait for a quorum
 		}
 		done <- err
 	}()

@@ -49,8 +49,7 @@ func (m *Member) Open(network peer.Network) (err error) {
 	return err
 }
 
-// HostID returns the name of a node's host in the registry of members: a UUID
-// that follows from the node's id, so that addresses may change.
+// HostID returns the NodeHostID of a node's host. It is a UUID derived from the node ID, so that addresses may change.
 func HostID(host string, nodeID uint64) string {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte("nodehost "+host+" "), nodeID))
 	sum[6] = sum[6]&0x0f | 0x80 // version 8: made by a rule of our own

@@ -16,11 +16,10 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// OtherDirectory says what to do about a node that was a member with another data directory.
+// OtherDirectory is the advice for a node that was a member with another data directory.
 const OtherDirectory = "it was a member with another data directory; put that directory back, " + datadir.Lost
 
-// Roster is what a node knows of the cluster's nodes, and decides which may connect to it. Methods may be called from any
-// goroutine.
+// Roster tracks the cluster's nodes, and decides which may connect to this one. It is safe for concurrent use.
 type Roster struct {
 	self uint64
 	// replica is the id of this node's replicas at its start.
@@ -52,8 +51,8 @@ type Roster struct {
 
 var _ placement.Roster = (*Roster)(nil)
 
-// newRoster returns what a node's directory says. alone is the node as its flags have it, for one whose directory
-// names no others.
+// newRoster returns the roster of a data directory's identity. alone is the node as its flags describe it, and is used if
+// the identity lists no nodes.
 func newRoster(id datadir.Identity, alone datadir.Member) *Roster {
 	first := id.Nodes
 	if len(first) == 0 {
@@ -82,13 +81,13 @@ func ReplicaIn(id datadir.Identity) uint64 {
 	return max(replicaOf(id.Nodes, id.NodeID), 1) // without other nodes it is the only one
 }
 
-// replicaOf returns the id of a first node's replicas, 0 for another node.
+// replicaOf returns an initial member's replica ID, or 0 for any other node.
 func replicaOf(first []datadir.Member, node uint64) uint64 {
 	return uint64(slices.IndexFunc(first, func(m datadir.Member) bool { return m.ID == node }) + 1)
 }
 
-// born returns the first nodes by the ids of their replicas: what each shard began with. It is nil for a node
-// that joined, whose replicas are added to shards that are there.
+// born returns the initial members by replica ID, with which every shard started. It is nil for a node that joined, whose
+// replicas are added to existing shards.
 func (r *Roster) born() map[uint64]uint64 {
 	if r.joined {
 		return nil

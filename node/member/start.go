@@ -144,8 +144,7 @@ func (m *Member) Run(ctx context.Context) error {
 	return nil
 }
 
-// join makes the cluster, unless there is one, and returns when this node has
-// caught up with it.
+// join creates the cluster unless it exists, and returns when this node has caught up with it.
 func (m *Member) join(ctx context.Context) error {
 	self := m.record()
 	for {

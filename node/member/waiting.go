@@ -15,8 +15,7 @@ import (
 // waitLogInterval is how often a node that waits says so.
 const waitLogInterval = 10 * time.Second
 
-// sayWaiting has a node say every now and then what it waits for, until the function that it
-// returns is called.
+// sayWaiting calls say periodically to log what the node is waiting for, until the returned function is called.
 func sayWaiting(ctx context.Context, say func()) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})

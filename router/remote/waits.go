@@ -8,8 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 )
 
-// Waits asks a node what clients wait for there. A node of a version that does not know the call
-// answers with an error.
+// Waits returns the waits of clients on another node. A version that does not know the call returns an error.
 func Waits(ctx context.Context, mesh Mesh, node uint64, clients []string) ([]deadlock.Wait, error) {
 	request := binary.AppendUvarint([]byte{methodWaits}, uint64(len(clients)))
 	for _, client := range clients {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// ErrNewer is returned for a part of the log or of a state that this version does not know,
-// and must not leave out: its replica would become another than those of newer nodes.
+// ErrNewer is returned for a part of the log or of a state that this version does not know and must not skip, because its
+// replica would then diverge from those of newer nodes.
 var ErrNewer = errors.New("written by a newer version of Latchkey: upgrade this node")
 
 // Iterator is what CheckTags needs of an iterator over stored records.

@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// The keyspace that is divided among shards begins with the leases, by mixed id,
-// and goes on with the users' keys. The first byte of a position is its section.
+// The keyspace that is divided among shards has the leases first, by mixed ID, and then the users' keys. The first byte of
+// a position is its section.
 const (
 	leaseSection byte = 0x00
 	keySection   byte = 0x01

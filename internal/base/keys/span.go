@@ -5,10 +5,9 @@ import (
 	"fmt"
 )
 
-// Span is the half-open interval [Start, End) of keys. A Start of no bytes is
-// the lowest key, an End of no bytes means that there is no upper bound; the
-// zero Span therefore holds every key. Spans share the slices they are made
-// from: nobody may change those while a span is in use.
+// Span is the half-open interval [Start, End) of keys. An empty Start is the lowest key, and an empty End means that there
+// is no upper bound; the zero Span therefore holds every key. Spans share the slices they are made from: nobody may change
+// those while a span is in use.
 type Span struct {
 	Start, End []byte
 }
@@ -145,7 +144,7 @@ func (s Span) String() string {
 	return fmt.Sprintf("[%q, %q)", s.Start, s.End)
 }
 
-// compareEnds orders two upper bounds, of which one of no bytes is the highest.
+// compareEnds orders two upper bounds. An empty one is the highest.
 func compareEnds(a, b []byte) int {
 	switch {
 	case len(a) == 0 && len(b) == 0:

@@ -75,7 +75,7 @@ func parse(r io.Reader, size int64, c Contents) (Summary, error) {
 	if err := in.head(); err != nil {
 		return in.summary, err
 	}
-	// Whatever follows is read by length: one that is wrong may only seem to be cut.
+	// The rest is read by length, so a wrong length could merely look like truncation.
 	if size%Align != sha256.Size {
 		return in.summary, fmt.Errorf("%w: its size of %d bytes is not a multiple of %d plus %d", ErrCut, size, Align, sha256.Size)
 	}

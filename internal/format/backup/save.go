@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
-// Save writes a backup of a revision with its padding and its SHA-256, as clients save what a
-// server sends. records writes what is in it.
+// Save writes a backup of a revision with its padding and its SHA-256, as a client saves it from a server. records writes
+// its contents.
 func Save(w io.Writer, rev int64, records func(*Writer) error, quotas ...quota.Quota) error {
 	return Seal(w, func(w io.Writer) error {
 		b := NewWriter(w, rev, quotas...)

@@ -98,7 +98,8 @@ func (r *Records) Finish(b *pebble.Batch, allowDeltas bool) error {
 	return b.Set(key, delta, nil)
 }
 
-// merge writes the last change of each record, but of those that came and went, and deletes the deltas.
+// merge writes the last change of each record, except for records that were both created and deleted since the last merge,
+// and deletes the deltas.
 func (r *Records) merge(b *pebble.Batch) error {
 	last := make(map[string][]byte)
 	err := eachChange(r.changes, func(key, value []byte) {

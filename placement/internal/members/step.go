@@ -38,7 +38,7 @@ type step struct {
 	replica uint64
 }
 
-// plan is what is known when the next step is looked for, at the shard's leader.
+// plan is the input from which a shard's leader computes the next step.
 type plan struct {
 	// wanted are the replicas of the record by id.
 	wanted map[uint64]want
@@ -163,5 +163,5 @@ func (p plan) gainsMajority() bool {
 	return live > (len(p.have.Voters)+1)/2
 }
 
-// votes reports whether a voter is there to vote.
+// votes reports whether a voter is available to vote.
 func (p plan) votes(id uint64) bool { return id == p.self || p.live(id) }
