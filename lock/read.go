@@ -64,7 +64,7 @@ func standings(kvs []*mvccpb.KeyValue) *Queue {
 
 // standingOf decodes a key. Holds and Position are left unset.
 func standingOf(kv *mvccpb.KeyValue) *Standing {
-	e := &Standing{EntryRef: placeOf(kv), Entry: queue.EntryOf(kv), mod: kv.ModRevision}
+	e := &Standing{EntryRef: entryRefOf(kv), Entry: queue.EntryOf(kv), mod: kv.ModRevision}
 	// Anyone who may write the key can write its value, and cancellations run with the server's
 	// permissions. So the value must not be able to point at other keys.
 	if e.DelayKey != nil {
@@ -80,7 +80,7 @@ func standingOf(kv *mvccpb.KeyValue) *Standing {
 	return e
 }
 
-func placeOf(kv *mvccpb.KeyValue) EntryRef {
+func entryRefOf(kv *mvccpb.KeyValue) EntryRef {
 	return EntryRef{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
 }
 

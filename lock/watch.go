@@ -201,7 +201,7 @@ func (v *viewer) see(ctx context.Context, events []*mvccpb.Event, rev int64) (ou
 			delete(v.ends, key)
 			continue
 		}
-		p := Event{Kind: Queued, EntryRef: placeOf(ev.Kv), Entry: queue.EntryOf(ev.Kv)}
+		p := Event{Kind: Queued, EntryRef: entryRefOf(ev.Kv), Entry: queue.EntryOf(ev.Kv)}
 		if v.queue.Get(key) == nil && !p.Auxiliary {
 			out = append(out, p)
 		}

@@ -32,19 +32,19 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 		}
 		b.Users(r.system.Auth.Messages())
 		positions := keys.Positions(keys.Span{})
-		pieces := r.owners.Locate(positions.Start, positions.End)
-		for i, piece := range pieces {
-			if piece.Shard == 0 {
+		owned := r.owners.Locate(positions.Start, positions.End)
+		for i, owner := range owned {
+			if owner.Shard == 0 {
 				continue // lost
 			}
 			span := keys.Span{Start: []byte{0}}
 			if i > 0 {
-				span.Start = keys.AtPosition(piece.Start)
+				span.Start = keys.AtPosition(owner.Start)
 			}
-			if i+1 < len(pieces) {
-				span.End = keys.AtPosition(pieces[i+1].Start)
+			if i+1 < len(owned) {
+				span.End = keys.AtPosition(owned[i+1].Start)
 			}
-			if err := r.savePiece(ctx, b, span, piece.Shard); err != nil {
+			if err := r.saveSpan(ctx, b, span, owner.Shard); err != nil {
 				return err
 			}
 		}
@@ -52,8 +52,8 @@ func (r *Recovered) Save(ctx context.Context, w io.Writer) error {
 	}, r.system.Quotas.List...)
 }
 
-// savePiece writes the keys of a span that one shard owns.
-func (r *Recovered) savePiece(ctx context.Context, b *backup.Writer, span keys.Span, shardID uint64) error {
+// saveSpan writes the keys of a span that one shard owns.
+func (r *Recovered) saveSpan(ctx context.Context, b *backup.Writer, span keys.Span, shardID uint64) error {
 	v := r.data[shardID].Store().View()
 	defer v.Close()
 	all := &pb.RangeRequest{Key: span.Start, RangeEnd: span.RangeEnd()}

@@ -50,7 +50,7 @@ func Load(db *pebble.DB, r io.Reader, size int64, o Options) error {
 func load(db *pebble.DB, r io.Reader, size int64, o Options, writeKeys func(*pebble.Batch) error) error {
 	l := &loader{
 		batch: db.NewBatch(), keyBatch: db.NewBatch(), discarded: db.NewBatch(), writeKeys: writeKeys,
-		pieces: shardmap.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New(),
+		shardMap: shardmap.FirstMap(o.Splits), shards: make(map[uint64]*dataShard), users: auth.New(),
 	}
 	defer func() { _, _, _ = l.batch.Close(), l.keyBatch.Close(), l.discarded.Close() }()
 	for i := range len(o.Splits) + 1 {
@@ -131,17 +131,17 @@ type loader struct {
 	batch, keyBatch *pebble.Batch
 	writeKeys       func(*pebble.Batch) error
 
-	pieces shardmap.Map
-	shards map[uint64]*dataShard
-	users  *auth.State
-	rev    int64
+	shardMap shardmap.Map
+	shards   map[uint64]*dataShard
+	users    *auth.State
+	rev      int64
 	// discarded takes the writes to omitted shards, whose lease tables still decide the incarnations.
 	discarded *pebble.Batch
 }
 
 // owner returns the shard that owns the first of positions.
 func (l *loader) owner(s keys.Span) *dataShard {
-	return l.shards[l.pieces.Locate(s.Start, s.End)[0].Shard]
+	return l.shards[l.shardMap.Locate(s.Start, s.End)[0].Shard]
 }
 
 func (l *loader) revision(rev int64) error {
@@ -185,8 +185,8 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 		return err
 	}
 	if kv.Lease != 0 {
-		if home := l.owner(keys.LeasePositions(kv.Lease)); home != s {
-			if err := l.shadow(home, s, kv.Lease); err != nil {
+		if owning := l.owner(keys.LeasePositions(kv.Lease)); owning != s {
+			if err := l.shadow(owning, s, kv.Lease); err != nil {
 				return fmt.Errorf("lease %x of key %q: %w", kv.Lease, kv.Key, err)
 			}
 		}
@@ -203,8 +203,8 @@ func (l *loader) key(kv *mvccpb.KeyValue) error {
 }
 
 // shadow creates a lease's shadow on a shard that has one of its keys, and registers that shard with the owning shard.
-func (l *loader) shadow(home, s *dataShard, id int64) error {
-	incarnation, err := home.leases.Register(home.batch, id, s.id)
+func (l *loader) shadow(owning, s *dataShard, id int64) error {
+	incarnation, err := owning.leases.Register(owning.batch, id, s.id)
 	if err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ func WriteShare(w io.Writer, save func(io.Writer) error, o Options) (sum []byte,
 	if err := save(whole); err != nil {
 		return nil, err
 	}
-	pieces := shardmap.FirstMap(o.Splits)
-	held := func(s keys.Span) bool { return !o.Omitted[pieces.Locate(s.Start, s.End)[0].Shard] }
+	shardMap := shardmap.FirstMap(o.Splits)
+	held := func(s keys.Span) bool { return !o.Omitted[shardMap.Locate(s.Start, s.End)[0].Shard] }
 	err = filter(w, save, whole.size, func(*pb.LeaseGrantRequest) bool { return true }, func(kv *mvccpb.KeyValue) bool {
 		if held(keys.Positions(keys.Point(kv.Key))) {
 			return true

@@ -48,7 +48,7 @@ func (g *Checker) Discover(ctx context.Context, listed []datadir.Member, former 
 	s.Peers, s.Callers = g.peers, g.callers
 	s.Veto = func() (string, error) { return g.veto(), g.remember() }
 	s.Probe = func(ctx context.Context, m datadir.Member) Finding {
-		v := g.judge(ctx, m)
+		v := g.verdictOf(ctx, m)
 		if v.stance != agrees && v.stance != admits {
 			return Finding{HasCluster: v.hasCluster, Mismatch: cmp.Or(v.failure, errMismatch)}
 		}

@@ -73,19 +73,19 @@ func (g *Checker) probe(ctx context.Context, urls []string, cluster uint64) (fou
 func (g *Checker) survey(ctx context.Context) []verdict {
 	ctx, cancel := context.WithCancel(ctx)
 	verdicts := make([]verdict, len(g.peers))
-	var unjudged, probing sync.WaitGroup
-	unjudged.Add(len(g.peers))
+	var pending, probing sync.WaitGroup
+	pending.Add(len(g.peers))
 	for i, m := range g.peers {
 		probing.Go(func() {
-			first := g.judge(ctx, m)
-			unjudged.Done()
+			first := g.verdictOf(ctx, m)
+			pending.Done()
 			verdicts[i] = g.refresh(ctx, first)
 			if verdicts[i].stance == admits {
 				cancel()
 			}
 		})
 	}
-	unjudged.Wait()
+	pending.Wait()
 	cancel()
 	probing.Wait()
 	return verdicts
@@ -99,15 +99,15 @@ func (g *Checker) refresh(ctx context.Context, v verdict) verdict {
 			return v
 		}
 		// A probe that the end of the round interrupts says nothing about the peer.
-		if next := g.judge(ctx, v.peer); next.stance != abstains || ctx.Err() == nil {
+		if next := g.verdictOf(ctx, v.peer); next.stance != abstains || ctx.Err() == nil {
 			v = next
 		}
 	}
 	return v
 }
 
-// judge returns the verdict of one peer.
-func (g *Checker) judge(ctx context.Context, m datadir.Member) verdict {
+// verdictOf returns the verdict of one peer.
+func (g *Checker) verdictOf(ctx context.Context, m datadir.Member) verdict {
 	const (
 		foreign = "belongs to another cluster with the same token; "
 		// A peer without a cluster ID may be new, or may not have replayed its log yet.

@@ -60,16 +60,16 @@ func (p *parser) nearest(name string, called func(*option) string) string {
 		if known == "" || o.idle == idleGone {
 			continue
 		}
-		if d := typing(name, strings.TrimPrefix(known, experimentalPrefix)); d < least {
+		if d := editDistance(name, strings.TrimPrefix(known, experimentalPrefix)); d < least {
 			best, least = known, d
 		}
 	}
 	return best
 }
 
-// typing returns the edit distance from a to b: the number of insertions, deletions, replacements and transpositions of
+// editDistance returns the edit distance from a to b: the number of insertions, deletions, replacements and transpositions of
 // adjacent characters.
-func typing(a, b string) int {
+func editDistance(a, b string) int {
 	// rows hold the distances of a's beginnings, the last two and the current, to b's.
 	rows := [3][]int{make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)}
 	for j := range rows[1] {

@@ -38,8 +38,8 @@ type misspelling struct {
 	remedy string
 }
 
-// judgeMisspellings rejects the harmful misspellings and warns of the others. All settings must have been read.
-func (p *parser) judgeMisspellings() {
+// checkMisspellings rejects the harmful misspellings and warns of the others. All settings must have been read.
+func (p *parser) checkMisspellings() {
 	for _, m := range p.misspellings {
 		if p.config.canIgnore(m.meant, m.text) {
 			p.strange = append(p.strange, Warning{Setting: m.setting, Text: "unknown " + m.kind + ", which is ignored; " + m.remedy})
@@ -103,7 +103,7 @@ func (p *parser) noteMisspelledKey(section, key string, v any) {
 	p.misspellings = append(p.misspellings, misspelling{"configuration key", section + key, text, o, remedy})
 }
 
-// warnOfUnknown warns of an unknown variable or key, unless judgeMisspellings will report it.
+// warnOfUnknown warns of an unknown variable or key, unless checkMisspellings will report it.
 func (p *parser) warnOfUnknown(setting, text string) {
 	if !slices.ContainsFunc(p.misspellings, func(m misspelling) bool { return m.setting == setting }) {
 		p.strange = append(p.strange, Warning{Setting: setting, Text: text})
@@ -127,7 +127,7 @@ func (p *parser) criticalMeant(text string, names ...string) *option {
 		// Only snapshot restore reads the token from a file.
 		name = strings.Replace(letters(strings.ToLower(name)), "tokenfile", "token", 1)
 		for _, o := range p.options {
-			if d := min(typing(name, letters(o.name)), typing(name, letters(cmp.Or(asKey(o), o.name)))); d < least && d <= len(name)/typoEvery {
+			if d := min(editDistance(name, letters(o.name)), editDistance(name, letters(cmp.Or(asKey(o), o.name)))); d < least && d <= len(name)/typoEvery {
 				meant, least = o, d
 			}
 		}

@@ -271,7 +271,7 @@ func (p *parser) finish() (problems []error) {
 		}
 	}
 	problems = append(problems, p.config.finish(p.made)...)
-	p.judgeMisspellings() // these come first, because they may explain the other problems
+	p.checkMisspellings() // these come first, because they may explain the other problems
 	p.config.Warnings = slices.Concat(warnings, p.config.Warnings, p.strange)
 	return problems
 }

@@ -34,7 +34,7 @@ func (s Service) Admit(ctx context.Context, j peer.Joining) (*system.State, erro
 	if j.Name == "" && !j.Repair.IsInquiry() || len(j.Name) > system.MaxEntryName || j.DataDirID == "" || len(j.PeerURLs) == 0 {
 		return nil, errBadEntry
 	}
-	err := s.judged(ctx, func(state *system.State) error {
+	err := s.withLatestMembers(ctx, func(state *system.State) error {
 		m, known := MemberAt(state, j.PeerURLs)
 		switch {
 		case j.Repair != nil && j.Repair.Cluster != 0 && j.Repair.Cluster != state.Cluster.ID:

@@ -90,7 +90,7 @@ func (m *Member) dead(n system.NodeRecord) bool {
 
 // dismissDead starts the removal of a dead member. Its name may join again.
 func (s Service) dismissDead(ctx context.Context, id uint64) error {
-	return s.judged(ctx, func(state *system.State) error {
+	return s.withLatestMembers(ctx, func(state *system.State) error {
 		_, promoted := s.Replica().Voters()
 		// An initial member has its vote, and counts, even if it has never started.
 		n, voters := state.Nodes[id], slices.DeleteFunc(state.SortedNodes(), func(v system.NodeRecord) bool {
@@ -103,7 +103,7 @@ func (s Service) dismissDead(ctx context.Context, id uint64) error {
 		case len(voters) <= s.member.c.Autopilot.MinMembers && slices.ContainsFunc(voters, func(v system.NodeRecord) bool { return v.ID == id }):
 			return errMinMembers
 		}
-		if err := cmp.Or(repair.CheckAlarms(state), s.rules(ctx, state).mayGo(n)); err != nil {
+		if err := cmp.Or(repair.CheckAlarms(state), s.rules(ctx, state).mayRemove(n)); err != nil {
 			return err
 		}
 		return s.audit(ctx, "DeadMemberRemove", s.member.Roster.Name(id), []slog.Attr{slog.Duration("silent", s.member.silence.of(id))},

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// judgeAttempts bounds how often a membership change is validated, if the members keep changing before it applies.
-	judgeAttempts = 10
+	// maxChangeAttempts bounds how often a membership change is validated, if the members keep changing before it applies.
+	maxChangeAttempts = 10
 	// memberPoll is the interval between checks of whether a membership change is complete.
 	memberPoll = 20 * time.Millisecond
 )
@@ -40,13 +40,13 @@ func (s Service) IsLearner() bool { return s.State().Nodes[s.MemberID()].Learner
 
 // AddMember adds a member, whose node is started afterwards.
 func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error) {
-	err = s.judged(ctx, func(state *system.State) error {
+	err = s.withLatestMembers(ctx, func(state *system.State) error {
 		for _, m := range state.SortedNodes() {
 			if m.Leaving && !m.Replaced && config.ShareURL(m.PeerURLs, peerURLs) {
 				return fmt.Errorf("%w: %s still has this peer URL; wait for it with latchkey member remove, then retry", system.ErrLeaving, nameOf(m))
 			}
 		}
-		if err := s.rules(ctx, state).mayCome(learner); err != nil {
+		if err := s.rules(ctx, state).mayAdd(learner); err != nil {
 			return err
 		}
 		if urlTaken(state, 0, peerURLs) {
@@ -60,7 +60,7 @@ func (s Service) AddMember(ctx context.Context, peerURLs []string, learner bool)
 
 // UpdateMember changes a member's peer URLs.
 func (s Service) UpdateMember(ctx context.Context, id uint64, peerURLs []string) error {
-	return s.judged(ctx, func(state *system.State) error {
+	return s.withLatestMembers(ctx, func(state *system.State) error {
 		if _, known := state.Nodes[id]; !known {
 			return system.ErrNotMember
 		}
@@ -81,7 +81,7 @@ func urlTaken(state *system.State, id uint64, peerURLs []string) bool {
 
 // PromoteMember makes a learner that has caught up a voter, and returns when it votes in all shards.
 func (s Service) PromoteMember(ctx context.Context, id uint64) error {
-	err := s.judged(ctx, func(state *system.State) error {
+	err := s.withLatestMembers(ctx, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
 		case !known:
@@ -104,13 +104,13 @@ func (s Service) PromoteMember(ctx context.Context, id uint64) error {
 
 // RemoveMember removes a member, excludes its name from automatic joining, and returns when it has no replicas any more.
 func (s Service) RemoveMember(ctx context.Context, id uint64) error {
-	err := s.judged(ctx, func(state *system.State) error {
+	err := s.withLatestMembers(ctx, func(state *system.State) error {
 		m, known := state.Nodes[id]
 		switch {
 		case !known:
 			return system.ErrNotMember
 		case !m.Leaving:
-			if err := s.rules(ctx, state).mayGo(m); err != nil {
+			if err := s.rules(ctx, state).mayRemove(m); err != nil {
 				return err
 			}
 		case m.Replaced || !m.Started() || state.Excludes(m.Name):
@@ -129,7 +129,7 @@ func (s Service) RemoveMember(ctx context.Context, id uint64) error {
 
 // SetExcluded bars a name from automatic joining, or lets it join again. It does nothing while no node can join that way.
 func (s Service) SetExcluded(ctx context.Context, name string, excluded bool) error {
-	return s.judged(ctx, func(state *system.State) error {
+	return s.withLatestMembers(ctx, func(state *system.State) error {
 		if state.Excludes(name) == excluded {
 			return nil
 		}
@@ -137,10 +137,10 @@ func (s Service) SetExcluded(ctx context.Context, name string, excluded bool) er
 	})
 }
 
-// judged calls change with the latest members, so that it can validate and propose a membership change. It retries if the
+// withLatestMembers calls change with the latest members, so that it can validate and propose a membership change. It retries if the
 // members changed before the proposal applied.
-func (s Service) judged(ctx context.Context, change func(*system.State) error) (err error) {
-	for range judgeAttempts {
+func (s Service) withLatestMembers(ctx context.Context, change func(*system.State) error) (err error) {
+	for range maxChangeAttempts {
 		if _, err := s.Members(ctx, true); err != nil {
 			return err
 		}

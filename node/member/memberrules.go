@@ -35,9 +35,9 @@ func (r *memberRules) voting() []system.NodeRecord {
 	return all
 }
 
-// mayCome checks whether a member may be added. With one more voter, the started members must still be a majority. So must
+// mayAdd checks whether a member may be added. With one more voter, the started members must still be a majority. So must
 // the reachable members, without counting the new voter or the learner after its promotion.
-func (r *memberRules) mayCome(learner bool) error {
+func (r *memberRules) mayAdd(learner bool) error {
 	if !r.strict || r.state.Placement.SystemVoters != 0 { // a standby changes no quorum
 		return nil
 	}
@@ -77,10 +77,10 @@ func (r *memberRules) mayVote() error {
 	return nil
 }
 
-// mayGo checks whether a member may be removed. If it votes, a majority of the other voters must have started, be
+// mayRemove checks whether a member may be removed. If it votes, a majority of the other voters must have started, be
 // reachable and have caught up. If the member is reachable itself, the others may depend on it, so they must have been
 // reachable for the health interval.
-func (r *memberRules) mayGo(gone system.NodeRecord) error {
+func (r *memberRules) mayRemove(gone system.NodeRecord) error {
 	if err := r.mayDrain(gone.ID); err != nil {
 		return err
 	}

@@ -31,11 +31,11 @@ func TestMemberRules(t *testing.T) {
 			caughtUp: func(id uint64) bool { return members[id-1] != 's' && members[id-1] != 'd' && members[id-1] != 'u' },
 		})
 	}
-	come := func(r *memberRules) error { return r.mayCome(false) }
-	learn := func(r *memberRules) error { return r.mayCome(true) }
+	come := func(r *memberRules) error { return r.mayAdd(false) }
+	learn := func(r *memberRules) error { return r.mayAdd(true) }
 	vote := (*memberRules).mayVote
 	goes := func(id uint64) func(r *memberRules) error {
-		return func(r *memberRules) error { return r.mayGo(r.state.Nodes[id]) }
+		return func(r *memberRules) error { return r.mayRemove(r.state.Nodes[id]) }
 	}
 	for _, tc := range []struct {
 		what, members string
@@ -106,7 +106,7 @@ func TestRemovalCountsEachShardsQuorum(t *testing.T) {
 		}
 		up := func(id uint64) bool { return !slices.Contains(tc.down, id) }
 		r := &memberRules{state: state, strict: true, reached: func(id uint64, _ bool) bool { return up(id) }, caughtUp: up, short: func(uint64) bool { return false }}
-		if err := r.mayGo(state.Nodes[tc.gone]); !errors.Is(err, tc.want) {
+		if err := r.mayRemove(state.Nodes[tc.gone]); !errors.Is(err, tc.want) {
 			t.Errorf("node %d goes while %v are down: %v, want %v", tc.gone, tc.down, err, tc.want)
 		}
 	}

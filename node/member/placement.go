@@ -24,8 +24,8 @@ func (m *Member) newPlacement() *placement.Service {
 // diskStuck reports whether a log write has hung for longer than other nodes take to notice a failed leader.
 func (m *Member) diskStuck() bool { return m.logWrites.Stuck(2 * m.c.Election) }
 
-// handOverWhenLeaving transfers this node's leaderships while it is being removed, until ctx ends.
-func (m *Member) handOverWhenLeaving(ctx context.Context) {
+// transferWhenLeaving transfers this node's leaderships while it is being removed, until ctx ends.
+func (m *Member) transferWhenLeaving(ctx context.Context) {
 	for {
 		_, changed := m.Cluster.Changes()
 		var again <-chan time.Time

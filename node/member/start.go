@@ -135,7 +135,7 @@ func (m *Member) Run(ctx context.Context) error {
 	m.Placement.Run(m.life.Context())
 	m.startAutopilot()
 	m.life.Go(m.changeToken)
-	m.life.Go(m.handOverWhenLeaving)
+	m.life.Go(m.transferWhenLeaving)
 	if err := m.awaitDescriptors(ctx); err != nil {
 		return err
 	}

@@ -153,7 +153,7 @@ func Witness(ctx context.Context, mesh Mesh, node uint64) (raft.Voted, error) {
 }
 
 // CheckClaims asks the oracle about claims.
-func (l *systemLeader) CheckClaims(ctx context.Context, claims []raft.Claim) (since raft.Since, proved []bool, err error) {
+func (l *systemLeader) CheckClaims(ctx context.Context, claims []raft.Claim) (since raft.Since, confirmed []bool, err error) {
 	request := binary.AppendUvarint([]byte{methodCheckClaims}, uint64(len(claims)))
 	for _, c := range claims {
 		request = appendSince(appendLeading(request, c.Leading), c.Since)
@@ -163,8 +163,8 @@ func (l *systemLeader) CheckClaims(ctx context.Context, claims []raft.Claim) (si
 		return since, nil, err
 	}
 	since = r.since()
-	proved = list(&r, r.count(1), r.bool)
-	return since, proved, r.done()
+	confirmed = list(&r, r.count(1), r.bool)
+	return since, confirmed, r.done()
 }
 
 func appendLeading(dst []byte, l raft.Leading) []byte {
@@ -224,12 +224,12 @@ func (s *Server) checkClaims(ctx context.Context, r *reader) ([]byte, error) {
 	if err := r.done(); err != nil {
 		return nil, err
 	}
-	since, proved, err := s.System.CheckClaims(ctx, claims)
+	since, confirmed, err := s.System.CheckClaims(ctx, claims)
 	if err != nil {
 		return nil, err
 	}
-	dst := binary.AppendUvarint(appendSince([]byte{codeOK}, since), uint64(len(proved)))
-	for _, ok := range proved {
+	dst := binary.AppendUvarint(appendSince([]byte{codeOK}, since), uint64(len(confirmed)))
+	for _, ok := range confirmed {
 		dst = appendBool(dst, ok)
 	}
 	return dst, nil

@@ -53,8 +53,8 @@ func appendWait(dst []byte, w *deadlock.Wait) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(w.Before)))
 	for _, b := range w.Before {
-		place := appendBytes(binary.AppendVarint(appendBytes(nil, []byte(b.Key)), b.Created), []byte(b.Client))
-		dst = appendBytes(dst, binary.AppendVarint(place, int64(b.Permits)))
+		entry := appendBytes(binary.AppendVarint(appendBytes(nil, []byte(b.Key)), b.Created), []byte(b.Client))
+		dst = appendBytes(dst, binary.AppendVarint(entry, int64(b.Permits)))
 	}
 	return dst
 }
@@ -62,7 +62,7 @@ func appendWait(dst []byte, w *deadlock.Wait) []byte {
 func cutWaits(r *reader) []deadlock.Wait {
 	return list(r, r.count(1), func() deadlock.Wait {
 		part := reader{rest: r.bytes()}
-		w := deadlock.Wait{EntryRef: cutPlace(&part)}
+		w := deadlock.Wait{EntryRef: cutEntryRef(&part)}
 		w.Client, w.Lock, w.Room = string(part.bytes()), string(part.bytes()), int(part.varint())
 		w.Calls = list(&part, part.count(1), func() string { return string(part.bytes()) })
 		w.Before = list(&part, part.count(1), func() deadlock.Before { return cutBefore(&part) })
@@ -73,12 +73,12 @@ func cutWaits(r *reader) []deadlock.Wait {
 
 func cutBefore(r *reader) deadlock.Before {
 	part := reader{rest: r.bytes()}
-	b := deadlock.Before{EntryRef: cutPlace(&part)}
+	b := deadlock.Before{EntryRef: cutEntryRef(&part)}
 	b.Client, b.Permits = string(part.bytes()), int(part.varint())
 	r.bad = r.bad || part.bad
 	return b
 }
 
-func cutPlace(r *reader) deadlock.EntryRef {
+func cutEntryRef(r *reader) deadlock.EntryRef {
 	return deadlock.EntryRef{Key: string(r.bytes()), Created: r.varint()}
 }

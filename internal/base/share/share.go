@@ -32,11 +32,11 @@ func Same[Q any](_, q Q) Q { return q }
 
 // attempt is one attempt and its result.
 type attempt[Q, A any] struct {
-	question Q
-	done     chan struct{}
-	// answer and err are valid once done is closed.
-	answer A
-	err    error
+	request Q
+	done    chan struct{}
+	// response and err are valid once done is closed.
+	response A
+	err      error
 }
 
 // Get joins the next attempt. Errors are those of Ask and Go, and the cause of ctx's end.
@@ -50,7 +50,7 @@ func (s *Share[Q, A]) Get(ctx context.Context, q Q) (a A, err error) {
 	}
 	select {
 	case <-mine.done:
-		return mine.answer, mine.err
+		return mine.response, mine.err
 	case <-ctx.Done():
 		return a, context.Cause(ctx)
 	}
@@ -61,9 +61,9 @@ func (s *Share[Q, A]) enter(q Q) (mine *attempt[Q, A], err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil {
-		s.next = &attempt[Q, A]{question: q, done: make(chan struct{})}
+		s.next = &attempt[Q, A]{request: q, done: make(chan struct{})}
 	} else {
-		s.next.question = s.Join(s.next.question, q)
+		s.next.request = s.Join(s.next.request, q)
 	}
 	mine = s.next
 	if s.running < maxAttempts {
@@ -87,7 +87,7 @@ func (s *Share[Q, A]) run(ctx context.Context) {
 		}
 		s.next = nil
 		s.mu.Unlock()
-		current.answer, current.err = s.Ask(ctx, current.question)
+		current.response, current.err = s.Ask(ctx, current.request)
 		close(current.done)
 	}
 }

@@ -61,21 +61,21 @@ func SessionName(id int64) string { return strconv.FormatInt(id, 16) }
 
 // PlaceOf converts a queue entry.
 func PlaceOf(p *latchkeyv1.Place) QueueEntry {
-	place := QueueEntry{
+	entry := QueueEntry{
 		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: SessionName(p.GetSessionId()),
 		Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
 		WaitedMS: p.GetWaitedMs(), Metadata: p.GetMetadata(), Key: strings.ToValidUTF8(string(p.GetKey()), "\uFFFD"),
 	}
 	if p.GetMode() != latchkeyv1.Mode_MODE_UNSPECIFIED {
-		place.Mode = strings.ToLower(p.GetMode().String())
+		entry.Mode = strings.ToLower(p.GetMode().String())
 	}
-	return place
+	return entry
 }
 
 // PlacesOf converts queue entries. The result is never nil, so it encodes as an array.
-func PlacesOf(places []*latchkeyv1.Place) []QueueEntry {
-	all := make([]QueueEntry, len(places))
-	for i, p := range places {
+func PlacesOf(entries []*latchkeyv1.Place) []QueueEntry {
+	all := make([]QueueEntry, len(entries))
+	for i, p := range entries {
 		all[i] = PlaceOf(p)
 	}
 	return all

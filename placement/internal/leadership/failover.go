@@ -204,15 +204,15 @@ func (e *Elector) SetSlow(slow bool) { e.slow.Store(slow) }
 // with a short log cannot win, and may be the only one whose first campaign came in time.
 func (e *Elector) turns(v vacancy) []time.Duration {
 	candidates := v.candidates()
-	place, n := slices.Index(candidates, e.c.Self), len(candidates)
-	if place < 0 {
+	rank, n := slices.Index(candidates, e.c.Self), len(candidates)
+	if rank < 0 {
 		return nil
 	}
 	if e.slow.Load() {
-		place += n
+		rank += n
 	}
 	turn := e.c.Election / 5
-	return []time.Duration{time.Duration(place) * turn, time.Duration(place+n) * turn}
+	return []time.Duration{time.Duration(rank) * turn, time.Duration(rank+n) * turn}
 }
 
 // campaign makes a replica campaign, unless it has learned of another leader than known, or the elector is closed.
