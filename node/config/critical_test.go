@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-const packagedFile = "--config-file=../../../deploy/debian/latchkey.yaml"
+const packagedFile = "--config-file=../../deploy/debian/latchkey.yaml"
 
 func TestCriticalSettingsApplyBesideAFile(t *testing.T) {
 	for setting, applied := range map[string]func(*Config) bool{

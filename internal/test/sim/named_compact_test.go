@@ -57,7 +57,7 @@ func TestReadOvertakenByAPhysicalCompaction(t *testing.T) {
 		t := c.tb
 		var promises calls
 		c.setInterfere(func(k call) interference {
-			if k.name == "Promise" && k.from == 3 && promises.next() <= 2 {
+			if k.name == "CloseRevision" && k.from == 3 && promises.next() <= 2 {
 				return interference{after: 100 * time.Millisecond}
 			}
 			return interference{}

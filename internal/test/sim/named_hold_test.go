@@ -143,7 +143,7 @@ func TestReadBelowAHold(t *testing.T) {
 			switch {
 			case k.name == "Finish":
 				return interference{before: 200 * time.Millisecond}
-			case k.name == "Promise" && k.from == 2 && k.shard == shardB:
+			case k.name == "CloseRevision" && k.from == 2 && k.shard == shardB:
 				return interference{after: 60 * time.Millisecond}
 			}
 			return interference{}

@@ -34,7 +34,7 @@ func TestLocalClosingSendsNoMessage(t *testing.T) {
 	closingLocally(t, func(c *cluster, w *watcher) {
 		var closings calls
 		c.setInterfere(func(k call) interference {
-			if k.name == "Promise" || k.name == "Promises" {
+			if k.name == "CloseRevision" || k.name == "CloseRevisions" {
 				closings.next()
 			}
 			return interference{}

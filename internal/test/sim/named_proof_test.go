@@ -37,7 +37,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		_, err := l.Confirm(ctx)
 		return err
 	},
-	"Promise": func(ctx context.Context, l leader.Leader) error {
+	"CloseRevision": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.CloseRevision(ctx, 1, []keys.Span{keys.Point([]byte("a"))})
 		return err
 	},
@@ -45,20 +45,20 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		_, err := l.Raise(ctx, shard.AuthBarrier{Epoch: 1})
 		return err
 	},
-	"SweepTo": func(ctx context.Context, l leader.Leader) error { return l.CompactTo(ctx, 1) },
-	"RenewAt": func(ctx context.Context, l leader.Leader) error { _, err := l.Renew(ctx, 0, idOfProof); return err },
+	"CompactTo": func(ctx context.Context, l leader.Leader) error { return l.CompactTo(ctx, 1) },
+	"Renew":     func(ctx context.Context, l leader.Leader) error { _, err := l.Renew(ctx, 0, idOfProof); return err },
 	"RenewBatch": func(ctx context.Context, l leader.Leader) error {
 		return failureOf(l.RenewBatch(ctx, 0, []int64{heldOfProof}))
 	},
 	// What proves a renewal ahead is what was proposed after it and has applied.
-	"RenewAheadAt": func(ctx context.Context, l leader.Leader) error {
+	"RenewAhead": func(ctx context.Context, l leader.Leader) error {
 		if _, err := l.RenewAhead(ctx, 0, heldOfProof); err != nil {
 			return err
 		}
 		_, err := l.Write(ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/ahead")})
 		return err
 	},
-	"TimeToLiveAt": func(ctx context.Context, l leader.Leader) error {
+	"TimeToLive": func(ctx context.Context, l leader.Leader) error {
 		_, _, err := l.TimeToLive(ctx, 0, idOfProof, true)
 		return err
 	},
@@ -88,7 +88,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		_, err := l.Abort(ctx, commit.ID{Node: 3, Counter: 2})
 		return err
 	},
-	"Settled": func(ctx context.Context, l leader.Leader) error {
+	"ResolveTransaction": func(ctx context.Context, l leader.Leader) error {
 		_, err := l.ResolveTransaction(ctx, commit.ID{Node: 3, Counter: 3})
 		return err
 	},
@@ -128,7 +128,7 @@ var oracleCalls = map[string]func(context.Context, system.Leader) error{
 		_, err := l.Ask(ctx, 1, raft.Leading{}, raft.Voted{})
 		return err
 	},
-	"Prove": func(ctx context.Context, l system.Leader) error { _, _, err := l.CheckClaims(ctx, nil); return err },
+	"CheckClaims": func(ctx context.Context, l system.Leader) error { _, _, err := l.CheckClaims(ctx, nil); return err },
 }
 
 // everyCall checks that there is a row for each method of an interface.

@@ -16,7 +16,7 @@ import (
 func (c *cluster) asksLeader(key, end string) bool {
 	var asked atomic.Bool
 	c.setInterfere(func(k call) interference {
-		if k.name == "Promise" && k.from == 3 {
+		if k.name == "CloseRevision" && k.from == 3 {
 			asked.Store(true)
 		}
 		return interference{}

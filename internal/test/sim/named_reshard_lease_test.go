@@ -174,7 +174,7 @@ func TestCopyStaysBelowKeyLocks(t *testing.T) {
 // A participant releases its keys if the primary has been retired and wiped.
 func TestParticipantOfARetiredPrimaryAborts(t *testing.T) {
 	apart(t, func(c *cluster) {
-		ask := c.withoutCalls("Settled")
+		ask := c.withoutCalls("ResolveTransaction")
 		c.attempt(1).prepared(shardB)
 		c.node(1).splitting("a/m").commits()
 		if !c.held("b/x") {

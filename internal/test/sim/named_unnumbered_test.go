@@ -81,7 +81,7 @@ func TestReadDoesNotWaitForALaterHold(t *testing.T) {
 		newest := c.node(1).put(t, "a/y", "0")
 		reached := make(chan struct{}, 1)
 		c.script(func(k call, _ int) interference {
-			if k.name == "Promise" && k.from == 2 && k.shard == shardB {
+			if k.name == "CloseRevision" && k.from == 2 && k.shard == shardB {
 				reached <- struct{}{}
 				return interference{after: 60 * time.Millisecond}
 			}

@@ -16,9 +16,9 @@ func TestIdleShardsAreAskedTogether(t *testing.T) {
 		var alone, together calls
 		c.setInterfere(func(k call) interference {
 			switch k.name {
-			case "Promise":
+			case "CloseRevision":
 				alone.next()
-			case "Promises":
+			case "CloseRevisions":
 				together.next()
 			}
 			return interference{}

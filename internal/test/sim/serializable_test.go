@@ -155,7 +155,7 @@ func TestSerializableReadsCostFewMessages(t *testing.T) {
 	bubbleOf(t, o, func(c *cluster) {
 		var closings calls
 		c.setInterfere(func(k call) interference {
-			if k.name == "Promise" || k.name == "Promises" {
+			if k.name == "CloseRevision" || k.name == "CloseRevisions" {
 				closings.next()
 			}
 			return interference{}

@@ -93,14 +93,14 @@ var _ peer.Network = mesh{}
 
 // methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
 var methodNames = map[byte]string{
-	16: "Write", 17: "Confirm", 18: "Promise", 19: "Raise", 20: "SweepTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "Prove", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "Settled", 32: "RenewAhead", 33: "ReleaseLeases", promises: "Promises", waits: "Waits", open: "Open",
-	49: "Write", 50: "Query", 51: "Piece", diskMethod: "Disk", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage", 130: "Poll",
-	reportMethod: "Report", placementMethod: "Placement", fitnessMethod: "Fitness",
+	16: "Write", 17: "Confirm", 18: "CloseRevision", 19: "Raise", 20: "CompactTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
+	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "CheckClaims", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "ResolveTransaction", 32: "RenewAhead", 33: "ReleaseLeases", promises: "CloseRevisions", waits: "Waits", open: "Open",
+	49: "Write", 50: "Query", 51: "Piece", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage", 130: "Poll",
+	reportMethod: "Report", placementMethod: "Placement",
 }
 
 // These methods are about no single data shard.
-const askMethod, missedMethod, reportMethod, placementMethod, diskMethod, fitnessMethod = 3, 28, 43, 46, 60, 79
+const askMethod, missedMethod, reportMethod, placementMethod = 3, 28, 43, 46
 
 // promises is about several shards, and waits about none.
 const promises, waits = 40, 41
@@ -132,7 +132,7 @@ func describe(request []byte) (call, error) {
 	switch {
 	case name == "Ask":
 		count, shardID = int(shardID), shardmap.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, request[0] == diskMethod, name == "Probe", name == "Fitness", name == "Attest", name == "Usage", name == "Poll":
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, name == "Probe", name == "Fitness", name == "Attest", name == "Usage", name == "Poll":
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = shardmap.SystemShard
