@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/identity"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/node/ports"
 	"github.com/latchkey-db/latchkey/node/startup"
 )
@@ -31,9 +35,42 @@ func (n *Node) newStartup(o *Options) *startup.Startup {
 	})
 }
 
-func (n *Node) openDir(ctx context.Context) (err error) {
-	n.dir, err = n.startup.OpenDir(ctx, n.migrate)
+func (n *Node) openDir(ctx context.Context, o *Options) (err error) {
+	n.dir, err = n.startup.OpenDir(ctx, func(id *datadir.Identity, from, to string) error {
+		if err := n.checkMigration(ctx, o, id); err != nil {
+			return err
+		}
+		return n.migrate(id, from, to)
+	})
 	return err
+}
+
+// checkMigration applies the rules for raising an older cluster to a data directory of format 1. The member's own
+// checks would come too late, because release 0.1 cannot open a converted directory.
+func (n *Node) checkMigration(ctx context.Context, o *Options, id *datadir.Identity) error {
+	secure, err := n.openPeerTLS(o)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, o.Config.ElectionTimeout)
+	defer cancel()
+	mesh := peer.Config{TLS: secure.Dialing, Redirect: o.RedirectPeers, Timeout: o.Config.ElectionTimeout, Log: n.log}
+	var probes errgroup.Group
+	for _, m := range id.Nodes {
+		probes.Go(func() error {
+			if m.ID != id.NodeID && peer.RunsFirstRelease(ctx, mesh, m.PeerURLs) {
+				return member.OldMemberError(m.Name)
+			}
+			return nil
+		})
+	}
+	if err := probes.Wait(); err != nil {
+		return err
+	}
+	if o.Config.HoldClusterVersion {
+		return member.HeldError(o.Config.Name)
+	}
+	return nil
 }
 
 // migrate converts a data directory of format 1. See datadir.Migration.

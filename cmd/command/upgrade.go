@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // upgrader runs the subcommands of latchkey upgrade.
@@ -60,10 +61,12 @@ func (u *upgrader) show(status *upgradeStatus) error {
 		u.out.encodeMessage(status)
 		return u.out.flush()
 	}
-	version, newest := status.GetClusterVersion(), uint32(0)
+	version, newest, raised := status.GetClusterVersion(), uint32(0), false
 	u.out.columns("NODE", "SUPPORTS", "ANNOUNCED", "HOLD FLAG")
 	for _, m := range status.GetMembers() {
 		newest = max(newest, m.GetSupported())
+		// Only the raise of an older cluster leaves a member behind.
+		raised = raised || m.GetAnnounced() != 0 && m.GetAnnounced() < version
 		if m.GetSupported() == 0 {
 			u.out.row(m.GetName(), "no response", m.GetAnnounced(), "")
 		} else {
@@ -73,8 +76,12 @@ func (u *upgrader) show(status *upgradeStatus) error {
 	switch {
 	case status.GetStale():
 		u.out.row(fmt.Sprintf("The cluster version is at least %d. The node could not reach a quorum.", version))
+	case version < system.OldestVersion:
+		u.out.row(fmt.Sprintf("The cluster version is %d. A rolling upgrade to this binary needs %d; see docs/operate/upgrading.md.", version, system.OldestVersion))
+	case raised:
+		u.out.row(fmt.Sprintf("The cluster version is %d, and cannot be rolled back. It rises further when every member has been upgraded or removed.", version))
 	case newest > version:
-		u.out.row(fmt.Sprintf("The cluster version is %d. The upgrade to %d is not final, and can be rolled back.", version, newest))
+		u.out.row(fmt.Sprintf("The cluster version is %d. The upgrade to %d is not final, and can be rolled back to a release that supports %[1]d.", version, newest))
 	default:
 		u.out.row(fmt.Sprintf("The cluster version is %d. No upgrade is pending.", version))
 	}

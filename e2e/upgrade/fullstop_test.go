@@ -20,7 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-const tooOld = "a rolling upgrade needs a finalized cluster of release 1.2"
+const tooOld = "the cluster is older than a finalized 1.2"
 
 // oldCluster is a cluster that an earlier release has created. Its nodes can restart with any binary.
 type oldCluster struct {
@@ -94,6 +94,13 @@ func (c *oldCluster) wantExit(n *faults.Node, message string) {
 	}
 }
 
+func (c *oldCluster) wantStatus(text string) {
+	c.t.Helper()
+	if out, err := output(c.now, "upgrade", "status", "--endpoints", c.Nodes[0].Client); err != nil || !strings.Contains(out, text) {
+		c.t.Errorf("the status lacks %q: %s, %v", text, out, err)
+	}
+}
+
 func (c *oldCluster) awaitVersion(want float64, nodes ...*faults.Node) {
 	c.t.Helper()
 	for _, n := range nodes {
@@ -123,7 +130,7 @@ func (c *oldCluster) logSums(n *faults.Node) map[string][sha256.Size]byte {
 
 // A node of this build leaves a running cluster of an older release alone, and can return to that release.
 func TestRollingUpgradeOfAnOlderClusterIsRefused(t *testing.T) {
-	for _, r := range testenv.Sized([]release{tooOldRelease}, []release{secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}) {
+	for _, r := range testenv.Sized([]release{tooOldRelease}, []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}) {
 		t.Run(r.String(), func(t *testing.T) {
 			c := startOldCluster(t, r)
 			n := c.Nodes[0]
@@ -181,6 +188,7 @@ func TestFullStopWithADeadMember(t *testing.T) {
 		locks.clients = append(locks.clients, client)
 	}
 	locks.check(c.ctx, len(locks.clients))
+	c.wantStatus("A rolling upgrade to this binary needs 16")
 	succeed(t, c.Close())
 	alive, dead := c.Nodes[:2], c.Nodes[2]
 
@@ -192,6 +200,7 @@ func TestFullStopWithADeadMember(t *testing.T) {
 
 	c.launch(c.now, alive...)
 	c.awaitVersion(system.OldestVersion, alive...)
+	c.wantStatus("cannot be rolled back")
 	locks.check(c.ctx, len(locks.clients))
 	c.launch(c.old, dead)
 	c.wantExit(dead, "written by a newer version of Latchkey")

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
+
+	"golang.org/x/net/http2"
 )
 
 // NoCluster is the cluster ID that a node without a cluster passes to Probe. IDs are random, so no cluster has it.
@@ -66,4 +69,26 @@ func visit(ctx context.Context, cfg Config, urls []string, cluster uint64, g gre
 		return errUnknown
 	}
 	return errs
+}
+
+// RunsFirstRelease reports whether the peer at urls runs release 0.1, whose protocol was gRPC. Such a peer begins with
+// an HTTP/2 SETTINGS frame, while later releases wait for the caller. The call takes until ctx ends if the peer is silent.
+func RunsFirstRelease(ctx context.Context, cfg Config, urls []string) bool {
+	m := New(cfg)
+	defer m.Close()
+	return slices.ContainsFunc(urls, func(u string) bool {
+		e, err := m.resolve(ctx, u, false)
+		if err != nil {
+			return false
+		}
+		conn, err := m.dial(ctx, e)
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		release := bound(ctx, conn)
+		defer release()
+		header, err := http2.ReadFrameHeader(conn)
+		return err == nil && header.Type == http2.FrameSettings && header.StreamID == 0
+	})
 }

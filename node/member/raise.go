@@ -17,21 +17,22 @@ import (
 
 // See "Raising an older cluster" in docs/design/versions.md.
 
-// ErrOldCluster is returned for a node that has left its cluster unchanged, because the cluster is too old for it.
-var ErrOldCluster = errors.New("a rolling upgrade needs a finalized cluster of release 1.2")
+// ErrOldCluster is returned for a node that has left its cluster unchanged, because it may not raise its version.
+var ErrOldCluster = errors.New("the cluster is older than a finalized 1.2")
 
-// howToUpgrade names both remedies for ErrOldCluster.
-const howToUpgrade = "either stop all nodes and then start them with this binary, " +
-	"or upgrade to 1.2 and finalize that first (see docs/operate/upgrading.md)"
+// viaLatestRelease is the remedy for ErrOldCluster that avoids an outage.
+const viaLatestRelease = "upgrade to 1.2 and run latchkey upgrade finalize first (see docs/operate/upgrading.md)"
 
 // OldMemberError returns the ErrOldCluster of a node that has met a running member of an earlier release.
 func OldMemberError(member string) error {
-	return fmt.Errorf("%w, but member %s runs an earlier release or has not finalized 1.2; %s", ErrOldCluster, member, howToUpgrade)
+	return fmt.Errorf("%w, so it cannot upgrade while member %s runs an earlier release; this node's data is intact, and its old binary can start again; "+
+		"either stop all nodes before you start them with this binary, or %s", ErrOldCluster, member, viaLatestRelease)
 }
 
-func heldError(member string) error {
-	return fmt.Errorf("%w: member %s has --hold-cluster-version, but this binary would raise the cluster version to %d for good; "+
-		"remove the flag, and %s", ErrOldCluster, member, system.OldestVersion, howToUpgrade)
+// HeldError returns the ErrOldCluster for a member that holds the cluster version.
+func HeldError(member string) error {
+	return fmt.Errorf("%w, so its upgrade cannot be rolled back, but member %s has --hold-cluster-version; "+
+		"either remove the flag and start all nodes with this binary, or %s", ErrOldCluster, member, viaLatestRelease)
 }
 
 // peerVersion is a member's response to remote.Version.
@@ -66,7 +67,8 @@ func (m *Member) raiseVersion(ctx context.Context) error {
 	if !m.Cluster.State().Outdated() {
 		return nil // another member has raised the version
 	}
-	versions = append(versions, peerVersion{node: m.Roster.self, supported: system.Version, hold: m.c.HoldVersion})
+	// This node comes first, so that an error names its own flag.
+	versions = slices.Insert(versions, 0, peerVersion{node: m.Roster.self, supported: system.Version, hold: m.c.HoldVersion})
 	_, replicas := m.Cluster.Replica().Voters()
 	var voters []uint64
 	for replicaID := range replicas {
@@ -98,7 +100,7 @@ func mayRaise(versions []peerVersion, voters []uint64, name func(node uint64) st
 	votes := 0
 	for _, v := range versions {
 		if v.hold {
-			return false, heldError(name(v.node))
+			return false, HeldError(name(v.node))
 		}
 		if v.err == nil && slices.Contains(voters, v.node) {
 			votes++

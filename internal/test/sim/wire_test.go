@@ -132,7 +132,7 @@ func describe(request []byte) (call, error) {
 	switch {
 	case name == "Ask":
 		count, shardID = int(shardID), shardmap.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, name == "Probe", name == "Fitness", name == "Attest", name == "Usage", name == "Poll":
+	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, name == "Probe", name == "Attest", name == "Usage", name == "Poll":
 		shardID = 0
 	case name != "" && request[0] < 16:
 		shardID = shardmap.SystemShard
