@@ -21,10 +21,10 @@ func Before(place uint32, key []byte, other uint32, otherKey []byte) bool {
 	return place < other
 }
 
-// Placed is a write of a cross-shard transaction, with its position among the transaction's changes on all shards.
-type Placed struct {
-	// Place is the sub-revision of the operation's first change. Further changes follow it in key order.
-	Place uint32
+// OrderedOp is a write of a cross-shard transaction, with its position among the transaction's changes on all shards.
+type OrderedOp struct {
+	// SubRevision is the sub-revision of the operation's first change. Further changes follow it in key order.
+	SubRevision uint32
 	// Op is a put or a deletion.
 	Op *pb.RequestOp
 }
@@ -32,7 +32,7 @@ type Placed struct {
 // Insert commits a cross-shard transaction: it applies ops at rev and releases the key lock. rev must be above the
 // lock's bound, but may be below the store's revision, because the lock has kept readers from seeing these keys at rev.
 // The caller must have validated ops while the keys were locked.
-func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
+func (w *Writer) Insert(id string, rev int64, ops []OrderedOp) error {
 	h, ok := w.s.keyLocks.byID.Get(id)
 	if !ok || rev <= h.bound {
 		invariant.Violated("insertion at %d of a transaction that does not hold keys below", rev)
@@ -44,20 +44,20 @@ func (w *Writer) Insert(id string, rev int64, ops []Placed) error {
 	return nil
 }
 
-// InsertUnheld is Insert for a transaction without a key lock in this store. rev must be above the store's revision,
+// InsertWithoutKeyLock is Insert for a transaction without a key lock in this store. rev must be above the store's revision,
 // and the caller must have checked that ops conflict with no key lock.
-func (w *Writer) InsertUnheld(rev int64, ops []Placed) error {
+func (w *Writer) InsertWithoutKeyLock(rev int64, ops []OrderedOp) error {
 	if rev <= w.rev {
 		invariant.Violated("insertion at %d of a transaction that holds nothing, at revision %d", rev, w.rev)
 	}
 	return w.insert(rev, ops)
 }
 
-func (w *Writer) insert(rev int64, ops []Placed) error {
+func (w *Writer) insert(rev int64, ops []OrderedOp) error {
 	w.commandRev, w.revAssigned, w.hasDeleted, w.shortLived = rev, false, false, false
 	w.pending.base = min(w.pending.base, rev-1)
 	for _, p := range ops {
-		w.sub = p.Place
+		w.sub = p.SubRevision
 		var err error
 		switch op := p.Op.GetRequest().(type) {
 		case *pb.RequestOp_RequestPut:

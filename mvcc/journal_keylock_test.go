@@ -134,7 +134,7 @@ func (r *randomReplica) command(w *Writer) {
 		r.advanceTxn(w, o.Revision)
 	case locked(key, nil): // the remaining commands write key
 	case n == 7:
-		mustSucceed(r.t, w.InsertUnheld(o.Revision, []Placed{{Op: opDelete(string(key), "")}}))
+		mustSucceed(r.t, w.InsertWithoutKeyLock(o.Revision, []OrderedOp{{Op: opDelete(string(key), "")}}))
 	case n == 8:
 		leased := [][]byte{key}
 		if other := churnKey(r.common); !locked(other, nil) {
@@ -169,14 +169,14 @@ func (r *randomReplica) advanceTxn(w *Writer, next int64) {
 			return
 		}
 	}
-	op := Placed{Place: []uint32{0, 0, 3, PlaceByKey}[r.common.IntN(4)], Op: opDelete(string(txn.key), string(txn.end))}
+	op := OrderedOp{SubRevision: []uint32{0, 0, 3, PlaceByKey}[r.common.IntN(4)], Op: opDelete(string(txn.key), string(txn.end))}
 	if len(txn.end) == 0 && r.common.IntN(2) == 0 {
 		op.Op = r.randomPut(txn.key)
 	}
 	if txn.rev < w.Rev() && len(r.e.s.tail.youngIn(keys.FromRange(txn.key, txn.end))) > 0 {
 		r.lateCommits++
 	}
-	mustSucceed(r.t, w.Insert(txn.id, txn.rev, []Placed{op}))
+	mustSucceed(r.t, w.Insert(txn.id, txn.rev, []OrderedOp{op}))
 	r.prepared = slices.Delete(r.prepared, i, i+1)
 }
 

@@ -42,7 +42,7 @@ func TestWatcherStopsAtAKeyLock(t *testing.T) {
 		t.Errorf("got the events of %q before the commit", got)
 	}
 	e.apply(func(w *Writer) {
-		if err := w.Insert("t", rev, []Placed{{Op: opPut("b", "1")}}); err != nil {
+		if err := w.Insert("t", rev, []OrderedOp{{Op: opPut("b", "1")}}); err != nil {
 			t.Fatal(err)
 		}
 	})

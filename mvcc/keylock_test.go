@@ -158,11 +158,11 @@ func (x *holdMachine) commitOne(t *rapid.T) {
 	}
 	c := x.m.begin(&x.leases, 0)
 	c.number = rev
-	var ops []Placed
+	var ops []OrderedOp
 	place := 0
 	for range rapid.IntRange(0, 4).Draw(t, "operations") {
 		place += rapid.IntRange(0, 2).Draw(t, "elsewhere")
-		p := Placed{Place: uint32(place)}
+		p := OrderedOp{SubRevision: uint32(place)}
 		c.sub = place
 		if rapid.Bool().Draw(t, "delete") {
 			req := drawDelete(t)

@@ -30,7 +30,7 @@ func TestCompactionBehindAHold(t *testing.T) {
 				e.put("c", "2")
 				e.apply(func(w *Writer) {
 					rev = w.Rev() + 1
-					if err := w.Insert("t", rev, []Placed{{Op: opPut("b", "2")}}); err != nil {
+					if err := w.Insert("t", rev, []OrderedOp{{Op: opPut("b", "2")}}); err != nil {
 						t.Fatal(err)
 					}
 				})
@@ -131,7 +131,7 @@ func TestCompactionsBehindHolds(t *testing.T) {
 		bound := e.put("c", fmt.Sprint(i))
 		hold(i + 1)
 		e.apply(func(w *Writer) {
-			if err := w.Insert(id(i), w.Rev()+1, []Placed{{Op: opPut(id(i), "1")}}); err != nil {
+			if err := w.Insert(id(i), w.Rev()+1, []OrderedOp{{Op: opPut(id(i), "1")}}); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -165,7 +165,7 @@ func TestCompactionAtTheNextEventOfAWatcher(t *testing.T) {
 		w.LockKeys("t", 0, nil, keys.NewSet(keys.Point([]byte("b"))))
 	})
 	e.apply(func(w *Writer) {
-		if err := errors.Join(w.Insert("t", rev, []Placed{{Op: opPut("b", "2")}}), w.Compact(rev)); err != nil {
+		if err := errors.Join(w.Insert("t", rev, []OrderedOp{{Op: opPut("b", "2")}}), w.Compact(rev)); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -191,7 +191,7 @@ func TestSharedScansMissNoLateCommit(t *testing.T) {
 	watch("quiet/")
 	e.apply(func(w *Writer) {
 		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("held/0")}}}
-		if err := w.Insert("txn", 5, []Placed{{Op: put}}); err != nil {
+		if err := w.Insert("txn", 5, []OrderedOp{{Op: put}}); err != nil {
 			t.Fatal(err)
 		}
 	})

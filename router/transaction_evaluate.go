@@ -32,7 +32,7 @@ type evaluator struct {
 	writeSet btree.Map[string, *pendingWrite]
 	// sub is the sub-revision of the next change. The shares map, if not nil, collects each shard's writes.
 	sub    uint32
-	shares map[dataShard][]mvcc.Placed
+	shares map[dataShard][]mvcc.OrderedOp
 }
 
 // pendingWrite is the state of a key after the transaction's writes so far.
@@ -371,7 +371,7 @@ func (e *evaluator) deleteRange(req *pb.DeleteRangeRequest) (*pb.DeleteRangeResp
 // change records an operation that changes n keys on shard d.
 func (e *evaluator) change(d dataShard, op *pb.RequestOp, n int) {
 	if e.shares != nil {
-		e.shares[d] = append(e.shares[d], mvcc.Placed{Place: e.sub, Op: op})
+		e.shares[d] = append(e.shares[d], mvcc.OrderedOp{SubRevision: e.sub, Op: op})
 	}
 	e.sub += uint32(n)
 }
@@ -397,7 +397,7 @@ func (l *view) newEvaluator(ctx context.Context, rev int64) *evaluator {
 // the response is built.
 func (l *view) evaluate(ctx context.Context, req *pb.TxnRequest, missing map[int64]bool) (o evaluation, err error) {
 	e := l.newEvaluator(ctx, unknownRev)
-	e.missing, e.shares = missing, make(map[dataShard][]mvcc.Placed)
+	e.missing, e.shares = missing, make(map[dataShard][]mvcc.OrderedOp)
 	p, err := e.plan(req)
 	if err != nil {
 		return o, err

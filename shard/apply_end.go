@@ -41,11 +41,11 @@ func (r *dataRun) prepareEnd(p *commit.Prepare) error {
 }
 
 // deletions returns the operations that delete keys, in order.
-func deletions(of [][]byte) []mvcc.Placed {
-	ops := make([]mvcc.Placed, len(of))
+func deletions(of [][]byte) []mvcc.OrderedOp {
+	ops := make([]mvcc.OrderedOp, len(of))
 	for i, key := range of {
-		ops[i] = mvcc.Placed{
-			Place: mvcc.PlaceByKey + uint32(i),
+		ops[i] = mvcc.OrderedOp{
+			SubRevision: mvcc.PlaceByKey + uint32(i),
 			Op: &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{
 				RequestDeleteRange: &pb.DeleteRangeRequest{Key: key},
 			}},

@@ -80,7 +80,7 @@ func preparePut(id commit.ID) (prepare, decide []byte) {
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}
 	p := commit.Prepare{ID: id, Open: id.Counter, Primary: testShard, Writes: keys.NewSet(keys.Point(key))}
 	d := commit.Decision{ID: id, Shares: []commit.Share{
-		{ShardID: testShard, Ops: commit.EncodeOps([]mvcc.Placed{{Op: put}})}, {ShardID: testShard + 1},
+		{ShardID: testShard, Ops: commit.EncodeOps([]mvcc.OrderedOp{{Op: put}})}, {ShardID: testShard + 1},
 	}}
 	checks := appendChecks(nil, nil, nil)
 	return slices.Concat(checks, p.Append(nil)), slices.Concat(checks, d.Append(nil))

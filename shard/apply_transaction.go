@@ -131,7 +131,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 	if err != nil {
 		return nil, err
 	}
-	var mine []mvcc.Placed
+	var mine []mvcc.OrderedOp
 	others := d.Shares[:0]
 	for _, s := range d.Shares {
 		if s.ShardID != r.d.replica.ShardID() {
@@ -169,7 +169,7 @@ func (r *dataRun) decide(c raft.Command, outdated bool, payload []byte) (any, er
 }
 
 // mayPut checks whether this shard, as the primary, may commit a transaction's puts without having prepared them.
-func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
+func (r *dataRun) mayPut(id commit.ID, puts []mvcc.OrderedOp) error {
 	writes := writesOfOps(puts).Spans
 	switch {
 	case !r.descriptor.Ordered, !r.owns(writes):
@@ -183,7 +183,7 @@ func (r *dataRun) mayPut(id commit.ID, puts []mvcc.Placed) error {
 }
 
 // resolve applies a committed transaction's local changes at revision rev, and releases its key locks.
-func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.Placed) error {
+func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.OrderedOp) error {
 	h, held := r.d.transactions.Held(id)
 	if !h.End.IsZero() {
 		ops = deletions(r.d.leases.KeysOf(h.End.Lease))
@@ -192,7 +192,7 @@ func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.Placed) error {
 	if held {
 		err = r.w.Insert(id.Key(), rev, ops)
 	} else {
-		err = r.w.InsertUnheld(rev, ops)
+		err = r.w.InsertWithoutKeyLock(rev, ops)
 	}
 	if err != nil {
 		return err

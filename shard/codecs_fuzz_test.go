@@ -28,7 +28,7 @@ func checkCodec[T any](t *testing.T, input []byte, decode func([]byte) (T, error
 }
 
 func FuzzCommandCodecs(f *testing.F) {
-	ops := commit.EncodeOps([]mvcc.Placed{{Op: &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
+	ops := commit.EncodeOps([]mvcc.OrderedOp{{Op: &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
 		RequestPut: &pb.PutRequest{Key: []byte("key"), Value: []byte("value")},
 	}}}})
 	f.Add((&commit.Prepare{Primary: 2}).Append(nil))

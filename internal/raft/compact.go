@@ -154,9 +154,9 @@ func (r *Replica) compactTo(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// CutLog compacts away the first entry of the log, if it is still there. That makes Raft send a snapshot to a joining
+// CompactFirstEntry compacts away the first entry of the log, if it is still there. That makes Raft send a snapshot to a joining
 // replica, which must start from one (Host.bypassesSnapshot).
-func (r *Replica) CutLog(ctx context.Context) error {
+func (r *Replica) CompactFirstEntry(ctx context.Context) error {
 	log, err := r.nh.GetLogReader(r.shardID)
 	if err != nil {
 		return fmt.Errorf("read log of shard %d: %w", r.shardID, err)

@@ -54,7 +54,7 @@ func (c *cluster) members() Members {
 func (c *cluster) addNonVoting(id uint64) {
 	c.t.Helper()
 	c.step(func(r *Replica, version uint64) error {
-		return errors.Join(r.CutLog(c.t.Context()), r.AddNonVoting(c.t.Context(), id, nodeHostID(id), version))
+		return errors.Join(r.CompactFirstEntry(c.t.Context()), r.AddNonVoting(c.t.Context(), id, nodeHostID(id), version))
 	})
 }
 
@@ -165,7 +165,7 @@ func TestJoinerBeginsWithASnapshot(t *testing.T) {
 		if v := d.m.get("x"); v != 0 && v != 101 {
 			t.Errorf("the joined replica holds %d", v)
 		}
-		if err := b.r.CutLog(t.Context()); err != nil {
+		if err := b.r.CompactFirstEntry(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		await(t, func() bool { return d.m.get("x") == 101 })

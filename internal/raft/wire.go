@@ -64,7 +64,7 @@ func (h *Host) inspect(messages []raftpb.Message) []raftpb.Message {
 // bypassesSnapshot reports whether m would give the start of the log to a joining replica without state. Such a message
 // is dropped: a shard's initial state, such as a restored backup, is not in the log, so the replica must start from a
 // snapshot. Raft rejects later entries by itself, and the leader sends a snapshot once it has compacted its log
-// (Replica.CutLog).
+// (Replica.CompactFirstEntry).
 func (h *Host) bypassesSnapshot(m raftpb.Message) bool {
 	if m.Type != raftpb.Replicate || m.LogIndex > 0 {
 		return false

@@ -30,7 +30,7 @@ func TestMessages(t *testing.T) {
 	e := Prepare{ID: id, Age: Age{7, ID{1, 2, 2}}, Open: 3, Primary: 4, End: End{
 		Lease: lease.Ref{ID: -7, Incarnation: 9}, Decided: true, Shards: []uint64{2, 300},
 	}}
-	placed := []mvcc.Placed{{Place: 3, Op: put("a")}, {Place: 9, Op: put("b")}}
+	placed := []mvcc.OrderedOp{{SubRevision: 3, Op: put("a")}, {SubRevision: 9, Op: put("b")}}
 	ops := EncodeOps(placed)
 	if got, err := ops.Decode(); err != nil || ops.Len() != 2 || !sameOps(got, placed) {
 		t.Errorf("%d operations are %v, %v", ops.Len(), got, err)
@@ -71,8 +71,8 @@ func TestMessages(t *testing.T) {
 	}
 }
 
-func sameOps(a, b []mvcc.Placed) bool {
-	return slices.EqualFunc(a, b, func(a, b mvcc.Placed) bool { return a.Place == b.Place && proto.Equal(a.Op, b.Op) })
+func sameOps(a, b []mvcc.OrderedOp) bool {
+	return slices.EqualFunc(a, b, func(a, b mvcc.OrderedOp) bool { return a.SubRevision == b.SubRevision && proto.Equal(a.Op, b.Op) })
 }
 
 // A table holds after a restart what it held before, and what has ended stays known until its
@@ -131,7 +131,7 @@ func testTable(t *testing.T, allowDeltas bool) {
 	}
 	change(func() {
 		table.End(a, 7)
-		table.Commit(a, Committed{Rev: 7, Shares: []Share{{4, EncodeOps([]mvcc.Placed{{Op: put("x")}})}}})
+		table.Commit(a, Committed{Rev: 7, Shares: []Share{{4, EncodeOps([]mvcc.OrderedOp{{Op: put("x")}})}}})
 		table.End(other, 0)
 		table.End(old, 0)
 	})
@@ -186,7 +186,7 @@ func TestUnknownFieldsAreLeftOut(t *testing.T) {
 	op := put("k")
 	op.ProtoReflect().SetUnknown(unknown)
 	op.GetRequestPut().ProtoReflect().SetUnknown(unknown)
-	if got, want := EncodeOps([]mvcc.Placed{{Op: op}}), EncodeOps([]mvcc.Placed{{Op: put("k")}}); !slices.Equal(got, want) {
+	if got, want := EncodeOps([]mvcc.OrderedOp{{Op: op}}), EncodeOps([]mvcc.OrderedOp{{Op: put("k")}}); !slices.Equal(got, want) {
 		t.Errorf("written as %x, want %x", got, want)
 	}
 }

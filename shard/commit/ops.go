@@ -17,7 +17,7 @@ import (
 type Ops []byte
 
 // EncodeOps writes operations, without the fields that this version does not know.
-func EncodeOps(list []mvcc.Placed) Ops {
+func EncodeOps(list []mvcc.OrderedOp) Ops {
 	if len(list) == 0 {
 		return nil
 	}
@@ -27,7 +27,7 @@ func EncodeOps(list []mvcc.Placed) Ops {
 		if err != nil {
 			panic(fmt.Sprintf("encode operation: %v", err)) //nolint:forbidigo // it was decoded
 		}
-		b = protowire.AppendBytes(binary.AppendUvarint(b, uint64(o.Place)), message)
+		b = protowire.AppendBytes(binary.AppendUvarint(b, uint64(o.SubRevision)), message)
 	}
 	return b
 }
@@ -39,7 +39,7 @@ func (o Ops) Len() int {
 }
 
 // Decode reads them.
-func (o Ops) Decode() (list []mvcc.Placed, err error) {
+func (o Ops) Decode() (list []mvcc.OrderedOp, err error) {
 	if o == nil {
 		return nil, nil
 	}
@@ -49,7 +49,7 @@ func (o Ops) Decode() (list []mvcc.Placed, err error) {
 		if err := proto.Unmarshal(message, op); err != nil {
 			r.fail()
 		}
-		list = append(list, mvcc.Placed{Place: place, Op: op})
+		list = append(list, mvcc.OrderedOp{SubRevision: place, Op: op})
 	})
 	return list, r.end()
 }

@@ -59,8 +59,8 @@ type Event struct {
 // SessionName formats a session ID in hexadecimal, because many JSON parsers round 64-bit numbers.
 func SessionName(id int64) string { return strconv.FormatInt(id, 16) }
 
-// PlaceOf converts a queue entry.
-func PlaceOf(p *latchkeyv1.Place) QueueEntry {
+// QueueEntryOf converts a queue entry.
+func QueueEntryOf(p *latchkeyv1.Place) QueueEntry {
 	entry := QueueEntry{
 		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: SessionName(p.GetSessionId()),
 		Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
@@ -72,11 +72,11 @@ func PlaceOf(p *latchkeyv1.Place) QueueEntry {
 	return entry
 }
 
-// PlacesOf converts queue entries. The result is never nil, so it encodes as an array.
-func PlacesOf(entries []*latchkeyv1.Place) []QueueEntry {
+// QueueEntriesOf converts queue entries. The result is never nil, so it encodes as an array.
+func QueueEntriesOf(entries []*latchkeyv1.Place) []QueueEntry {
 	all := make([]QueueEntry, len(entries))
 	for i, p := range entries {
-		all[i] = PlaceOf(p)
+		all[i] = QueueEntryOf(p)
 	}
 	return all
 }
@@ -84,7 +84,7 @@ func PlacesOf(entries []*latchkeyv1.Place) []QueueEntry {
 // LockOf converts a lock.
 func LockOf(l *latchkeyv1.Lock) Lock {
 	lock := Lock{
-		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: PlacesOf(l.GetWaiters()),
+		LockKey: l.GetLockKey(), Holders: QueueEntriesOf(l.GetHolders()), Waiters: QueueEntriesOf(l.GetWaiters()),
 		DelayedMS: l.GetDelayedMs(), DelayedToken: l.GetDelayedToken(), MinimumHold: l.GetMinimumHold(), Revision: l.GetRevision(),
 	}
 	for i, h := range l.GetHolders() {
@@ -96,7 +96,7 @@ func LockOf(l *latchkeyv1.Lock) Lock {
 // SummaryOf converts a lock in a list.
 func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 	return Summary{
-		LockKey: l.GetLockKey(), Holders: PlacesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken(),
+		LockKey: l.GetLockKey(), Holders: QueueEntriesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken(),
 		MinimumHold: l.GetMinimumHold(),
 	}
 }
@@ -104,7 +104,7 @@ func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 // EventOf converts an event of the named lock.
 func EventOf(name string, revision int64, e *latchkeyv1.LockEvent) Event {
 	return Event{
-		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, QueueEntry: PlaceOf(e.GetPlace()), Reason: e.GetReason(),
+		Event: strings.ToLower(e.GetKind().String()), LockKey: name, Revision: revision, QueueEntry: QueueEntryOf(e.GetPlace()), Reason: e.GetReason(),
 		AgeMs: e.AgeMs,
 	}
 }

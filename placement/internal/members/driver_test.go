@@ -28,7 +28,7 @@ func (g *group) Applied() uint64                               { return 80 }
 func (g *group) Follows(uint64) (match uint64, ok bool)        { return g.match, true }
 func (g *group) Members(context.Context) (raft.Members, error) { return g.have, nil }
 
-func (g *group) CutLog(context.Context) error {
+func (g *group) CompactFirstEntry(context.Context) error {
 	g.steps = append(g.steps, "cut")
 	return nil
 }

@@ -14,7 +14,7 @@ type Group interface {
 	Applied() uint64
 	Follows(replicaID uint64) (match uint64, ok bool)
 	Resend(replicaID uint64)
-	CutLog(ctx context.Context) error
+	CompactFirstEntry(ctx context.Context) error
 	Steps
 }
 

@@ -46,9 +46,9 @@ func (m *moving) AdvanceMove(context.Context, uint64, uint64) error {
 	return nil
 }
 
-func (m *moving) Follows(id uint64) (uint64, bool) { return 80, id != m.dead || m.marked.IsZero() }
-func (m *moving) CutLog(context.Context) error     { return nil }
-func (m *moving) Resend(uint64)                    {}
+func (m *moving) Follows(id uint64) (uint64, bool)        { return 80, id != m.dead || m.marked.IsZero() }
+func (m *moving) CompactFirstEntry(context.Context) error { return nil }
+func (m *moving) Resend(uint64)                           {}
 
 func (m *moving) Promote(_ context.Context, id uint64, host string, _ uint64) error {
 	m.have = raft.Members{Voters: maps.Clone(m.have.Voters)}
