@@ -62,8 +62,10 @@ func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 	if slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT }) {
 		return errors.New("the CORRUPT alarm is raised")
 	}
-	if err := n.member.Rollback.Check(ctx); err != nil {
-		return fmt.Errorf("check for a rollback: %w", err)
+	if detector := n.member.Rollback; detector != nil {
+		if err := detector.Check(ctx); err != nil {
+			return fmt.Errorf("check for a rollback: %w", err)
+		}
 	}
 	return n.router.WriteCurrentSnapshot(ctx, w)
 }
