@@ -107,8 +107,8 @@ type cluster struct {
 	diskFull atomic.Bool
 	// stopped is a shard whose Raft messages are all lost, or 0.
 	stopped atomic.Uint64
-	// pendingCompaction keeps the shards from taking over compactions.
-	pendingCompaction atomic.Bool
+	// compactionHeld keeps the shards from taking over compactions.
+	compactionHeld atomic.Bool
 	// ctx ends, and wg is waited for, when the cluster is closed.
 	ctx    context.Context
 	cancel context.CancelFunc

@@ -96,14 +96,14 @@ func (p *process) hooks() member.Hooks {
 	h := member.Hooks{
 		ManualLeaders: c.options.scripted, DirectLinks: c.options.scripted, ManualPlacement: !c.options.driver,
 		Oracle: func(o member.Oracle) member.Oracle { return oracle{o, p} },
-		AdoptCompaction: func(compactPhysically member.AdoptCompaction) member.AdoptCompaction {
+		AdoptCompaction: func(adopt member.AdoptCompaction) member.AdoptCompaction {
 			return func(ctx context.Context, rev int64) error {
-				for c.pendingCompaction.Load() {
+				for c.compactionHeld.Load() {
 					if !pause(ctx, 100*time.Millisecond) {
 						return context.Cause(ctx)
 					}
 				}
-				return compactPhysically(ctx, rev)
+				return adopt(ctx, rev)
 			}
 		},
 		Reschedule: func(reschedule func()) func() {

@@ -79,15 +79,18 @@ func (m *migration) dial(endpoints []string, opts ...grpc.DialOption) *clientv3.
 
 // kill ends all members and clients. It is idempotent.
 func (m *migration) kill() {
-	for _, n := range m.c.nodes {
-		m.c.net.sever(around(n.id)...)
-	}
+	// The servers stop while they have a quorum. Otherwise each waiter's withdrawal would wait for a read barrier,
+	// and the stop would outlast the leases.
+	m.c.net.heal()
 	var stopping sync.WaitGroup
 	for _, stop := range m.stops {
 		stopping.Go(stop)
 	}
 	stopping.Wait()
 	m.stops = nil
+	for _, n := range m.c.nodes {
+		m.c.net.sever(around(n.id)...)
+	}
 	for _, n := range m.c.nodes {
 		m.must(nil, n.die(false, m.c.rnd))
 	}

@@ -493,7 +493,7 @@ func TestWatchFollowsASplit(t *testing.T) {
 func TestQuietWatchSurvivesAReshard(t *testing.T) {
 	resharding(t, func(c *cluster) {
 		t, p := c.tb, c.node(1)
-		c.pendingCompaction.Store(true)
+		c.compactionHeld.Store(true)
 		watchers := []*watcher{c.watchSpan(c.node(3), "b/x", ""), c.watchSpan(c.node(3), "b/x", "c/x")}
 		p.put(t, "b/a", "1")
 		rev := p.put(t, "b/a", "2")

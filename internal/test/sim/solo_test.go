@@ -74,7 +74,7 @@ func solo(t *testing.T, fn func(c *cluster)) {
 func TestReadThatMeetsTheOrder(t *testing.T) {
 	solo(t, func(c *cluster) {
 		t := c.tb
-		c.pendingCompaction.Store(true)
+		c.compactionHeld.Store(true)
 		old := c.node(1).put(t, "x", "1")
 		c.node(1).put(t, "x", "2")
 		if err := c.agree(t.Context(), shardmap.FirstDataShard); err != nil {
