@@ -593,7 +593,7 @@ func TestRecoverRefuses(t *testing.T) {
 		check(t, errors.Join(err, f.Close()))
 		refused(name, want, text, all[1].directory())
 	}
-	rewrite("later format", datadir.ErrFormat, "a later version", `"format": 2`, `"format": 4`)
+	rewrite("later format", datadir.ErrFormat, "a later version", `"format": 6`, `"format": 8`)
 	rewrite("cut first start", datadir.ErrNothing, "interrupted", `"whole": true`, `"whole": false`)
 	rewrite("other parts", datadir.ErrTorn, "belongs to another", `"instance": "`, `"instance": "0`)
 	state := vfs.NewMem()

@@ -27,7 +27,7 @@ func TestRestoreKeepsTheVoterCap(t *testing.T) {
 	until(t, "a standby", func() bool { return len(first.node.cluster.State().Standbys()) == 1 })
 	c.stop(first)
 	c.start(first)
-	if id := first.node.dir.Identity(); id.Format > 6 || id.Restore != nil && id.Restore.Plan.Placement.SystemVoters != 0 {
-		t.Errorf("release 1.0 cannot open format %d with %+v", id.Format, id.Restore)
+	if got := first.node.cluster.State().Placement.SystemVoters; got != 3 {
+		t.Errorf("after a restart, the cap is %d", got)
 	}
 }

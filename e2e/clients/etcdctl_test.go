@@ -219,7 +219,7 @@ func ctlMaintenance(t *testing.T, c *ctl) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command(server, "snapshot", "status", path, "--json").CombinedOutput(); err != nil || !strings.Contains(string(out), `"version":"1"`) {
+	if out, err := exec.Command(server, "snapshot", "status", path, "--json").CombinedOutput(); err != nil || !strings.Contains(string(out), `"version":"2"`) {
 		t.Errorf("status of the snapshot: %v: %s", err, out)
 	}
 	if !harness.Gateway() { // etcdctl needs the leader among its endpoints
