@@ -85,7 +85,7 @@ func RunsFirstRelease(ctx context.Context, cfg Config, urls []string) bool {
 		if err != nil {
 			return false
 		}
-		defer conn.Close()
+		defer func() { _ = conn.Close() }()
 		release := bound(ctx, conn)
 		defer release()
 		header, err := http2.ReadFrameHeader(conn)
