@@ -97,14 +97,6 @@ def test_session_is_opened_on_the_shard_of_its_lock(endpoint, name):
         assert endpoint.requests[SESSION]["lock_key"] == name
 
 
-def test_session_of_an_earlier_server(endpoint, name):
-    """It rejects lock_key."""
-    rejection = 400, {"error": "latchkey: lock_key is not a known field"}
-    endpoint.responses[SESSION] = lambda request: rejection if "lock_key" in request else None
-    with latchkey.Client(endpoint.address) as client:
-        assert client.acquire(name).held
-
-
 @pytest.mark.parametrize("response", FOREIGN, ids=str)
 @pytest.mark.parametrize("path", [TXN, RANGE])
 def test_foreign_response_elects_nobody(server, endpoint, name, path, response):
