@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
@@ -47,11 +48,11 @@ func (l layout) settled(nodes []leadership) bool {
 	if l.preferred != "" {
 		return slices.Contains(nodes, leadership{l.preferred, l.shards, true})
 	}
-	sum, least, most := 0, l.shards, 0
+	var led []int
 	for _, n := range nodes {
-		sum, least, most = sum+n.shards, min(least, n.shards), max(most, n.shards)
+		led = append(led, n.shards)
 	}
-	return sum == l.shards && most-least <= 1
+	return rig.Spread(led, l.shards)
 }
 
 // await waits for the layout, so that no leader transfer falls into a measurement.

@@ -2,17 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"net/http"
-	"os"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/latchkey-db/latchkey/bench/internal/rig"
 )
 
 // series maps a metric's name with its labels, as /metrics prints them, to its sum over all nodes.
@@ -46,7 +43,7 @@ func (r running) scrape(ctx context.Context) (series, error) {
 		if n.url == "" || !r.lockAPI {
 			continue
 		}
-		page, err := n.get(ctx, "/metrics")
+		page, err := rig.Get(ctx, n.url+"/metrics")
 		if err != nil {
 			return nil, err
 		}
@@ -61,28 +58,6 @@ func (r running) profile(ctx context.Context, g *errgroup.Group, prefix string, 
 		if n.url == "" {
 			continue
 		}
-		g.Go(func() error {
-			data, err := n.get(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%d", max(int(d.Seconds()), 1)))
-			if err != nil {
-				return err
-			}
-			return os.WriteFile(prefix+"."+n.name+".pprof", data, 0o644)
-		})
+		g.Go(func() error { return rig.Profile(ctx, n.url, prefix+"."+n.name+".pprof", d) })
 	}
-}
-
-func (n node) get(ctx context.Context, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.url+path, http.NoBody)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	body, err := io.ReadAll(resp.Body)
-	if resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("get %s of %s: %s", path, n.name, resp.Status)
-	}
-	return body, errors.Join(err, resp.Body.Close())
 }

@@ -82,3 +82,13 @@ func Splits(shards int) string {
 	}
 	return strings.Join(keys, ",")
 }
+
+// Spread reports whether all shards have leaders, evenly spread over the nodes. led has the number of shards that each node leads.
+func Spread(led []int, shards int) bool {
+	sum, least, most := 0, shards, 0
+	for _, n := range led {
+		sum += n
+		least, most = min(least, n), max(most, n)
+	}
+	return sum == shards && most-least <= 1
+}

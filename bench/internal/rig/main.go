@@ -10,12 +10,17 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"syscall"
 )
 
-// Main runs a command with the process's arguments and standard output, and cancels it on an interrupt.
+// Main runs a command with the process's arguments and standard output, and cancels it on SIGINT, SIGTERM or SIGHUP.
 // If it fails, Main prints the error and exits with status 2.
 func Main(name string, run func(ctx context.Context, args []string, out io.Writer) error) {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	err := run(ctx, os.Args[1:], os.Stdout)
 	stop()
 	if err == nil {

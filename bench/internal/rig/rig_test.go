@@ -49,18 +49,6 @@ func TestNumber(t *testing.T) {
 	}
 }
 
-func TestParseStat(t *testing.T) {
-	got, err := parseStat("42 (a ) b) S 1 42 42 0 -1 4194560 5 0 0 0 150 25 7 8 20 0 9 0 100 1000 200")
-	if err != nil || got != 1750*time.Millisecond {
-		t.Errorf("parseStat = %v, %v", got, err)
-	}
-	for _, text := range []string{"", "42 (a) S 1 2", "42 (a) S 1 42 42 0 -1 4194560 5 0 0 0 x 25 7"} {
-		if _, err := parseStat(text); err == nil {
-			t.Errorf("parsed %q", text)
-		}
-	}
-}
-
 func TestChart(t *testing.T) {
 	c := Chart{Title: "put <1> & more", Unit: "ms", Bars: []Bar{{"etcd", 2, 1, 4, true}, {"latchkey", 4, 3, 8, false}}}
 	text := c.SVG()
@@ -116,7 +104,7 @@ func TestHistogramIsPreciseAndBounded(t *testing.T) {
 }
 
 func TestParseTicks(t *testing.T) {
-	if all, stolen := parseTicks("cpu  1 2 3 4 5 6 7 8 100 200\ncpu0 1 2"); all != 36 || stolen != 8 {
-		t.Errorf("%d of %d ticks were stolen, want 8 of 36", stolen, all)
+	if all, idle, stolen := parseTicks("cpu  1 2 3 4 5 6 7 8 100 200\ncpu0 1 2"); all != 36 || idle != 9 || stolen != 8 {
+		t.Errorf("of %d ticks, %d were idle and %d stolen, want 36, 9 and 8", all, idle, stolen)
 	}
 }

@@ -12,8 +12,10 @@ import (
 type Usage struct {
 	ClientCPU time.Duration `json:"client_cpu"`
 	ServerCPU time.Duration `json:"server_cpu"`
-	// Ticks is the time of all cores, and StolenTicks the part that the hypervisor withheld. Both are 0 without /proc.
+	// Ticks is the time of all cores, IdleTicks the unused part, and StolenTicks the part that the hypervisor withheld.
+	// All are 0 without /proc.
 	Ticks       int64 `json:"ticks"`
+	IdleTicks   int64 `json:"idle_ticks"`
 	StolenTicks int64 `json:"stolen_ticks"`
 	// Collections counts the generator's garbage collections.
 	Collections int64 `json:"collections"`
@@ -25,7 +27,7 @@ func ReadUsage(servers []int) (Usage, error) {
 	metrics.Read(cycles)
 	u := Usage{ClientCPU: OwnCPU(), Collections: int64(cycles[0].Value.Uint64())}
 	if text, err := os.ReadFile("/proc/stat"); err == nil {
-		u.Ticks, u.StolenTicks = parseTicks(string(text))
+		u.Ticks, u.IdleTicks, u.StolenTicks = parseTicks(string(text))
 	}
 	for _, pid := range servers {
 		used, err := CPU(pid)
@@ -38,17 +40,18 @@ func ReadUsage(servers []int) (Usage, error) {
 }
 
 // parseTicks reads the first line of /proc/stat. The guest times after the steal time are part of the user times.
-func parseTicks(text string) (all, stolen int64) {
-	const steal = 8
+func parseTicks(text string) (all, idle, stolen int64) {
+	const unused, awaitingIO, steal = 4, 5, 8
 	fields := strings.Fields(text)
 	if len(fields) <= steal {
-		return 0, 0
+		return 0, 0, 0
 	}
-	for _, field := range fields[1 : steal+1] {
-		stolen, _ = strconv.ParseInt(field, 10, 64)
-		all += stolen
+	var ticks [steal + 1]int64
+	for i := 1; i <= steal; i++ {
+		ticks[i], _ = strconv.ParseInt(fields[i], 10, 64)
+		all += ticks[i]
 	}
-	return all, stolen
+	return all, ticks[unused] + ticks[awaitingIO], ticks[steal]
 }
 
 // Subtract leaves the usage since an earlier reading.
@@ -58,6 +61,7 @@ func (u *Usage) add(other Usage, sign int64) {
 	u.ClientCPU += time.Duration(sign * int64(other.ClientCPU))
 	u.ServerCPU += time.Duration(sign * int64(other.ServerCPU))
 	u.Ticks += sign * other.Ticks
+	u.IdleTicks += sign * other.IdleTicks
 	u.StolenTicks += sign * other.StolenTicks
 	u.Collections += sign * other.Collections
 }
