@@ -5,12 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -19,184 +16,216 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
-const (
-	// setupTimeout bounds the start of a cluster, with the wait for its leaders and its data.
-	setupTimeout = 2 * time.Minute
-	// The data set has keysPerPrefix keys under each of the driver's key prefixes.
-	prefixes      = 256
-	keysPerPrefix = 8
-	valueSize     = 1024
-)
+// setupTimeout bounds the start of a deployment, and that of its clients.
+const setupTimeout = 2 * time.Minute
 
-// cluster is a cluster in a directory of its own.
-type cluster struct {
-	*faults.Cluster
+// deployment is the running clusters of a row or of its reference.
+type deployment struct {
+	layout
+	isReference bool
 
-	server server
-	// voters is the cap on the system shard's voters, or 0.
-	voters int32
-	// clients has a client of each node.
-	clients []*clientv3.Client
+	dirs    []string
+	running []*faults.Cluster
+	// all has the nodes of all clusters. With caps, cgroups has the cgroup of each.
+	all     []*faults.Node
+	cgroups []cgroup
+	// idle is the number of cores that each node gets in addition to its cap.
+	idle float64
 }
 
-// withCluster lays out a cluster, calls fn, and removes the cluster. fn starts the nodes.
-func (b *bench) withCluster(kind server, nodes int, fn func(*cluster) error) (err error) {
-	o := faults.Options{Binary: b.etcd, Nodes: nodes}
-	if kind == oneShard {
-		o.Binary = b.latchkey
-	}
-	if kind == shardPerNode {
-		o.Binary, o.Args = b.latchkey, []string{"--initial-splits", rig.Splits(nodes)}
-		if b.factor > 0 {
-			o.Args = append(o.Args, "--replication-factor", strconv.Itoa(b.factor))
-		}
-	}
-	if o.Dir, err = os.MkdirTemp(b.dir, "nodes-"); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
-	c := &cluster{server: kind}
-	if b.factor > 0 && b.voters >= b.factor && b.voters < nodes {
-		c.voters = int32(b.voters) //nolint:gosec // below maxNodes
-	}
-	if c.Cluster, err = faults.New(o); err != nil {
-		return err
-	}
-	defer func() {
-		for _, client := range c.clients {
-			_ = client.Close()
-		}
-		err = errors.Join(err, c.Close())
-	}()
-	return fn(c)
-}
-
-// withClusters is like withCluster for one cluster of each size.
-func (b *bench) withClusters(kind server, sizes []int, fn func([]*cluster) error) error {
-	if len(sizes) == 0 {
-		return fn(nil)
-	}
-	return b.withCluster(kind, sizes[0], func(c *cluster) error {
-		return b.withClusters(kind, sizes[1:], func(others []*cluster) error { return fn(append(others, c)) })
-	})
-}
-
-// prepare starts the nodes and returns the result of fill.
-func (c *cluster) prepare(ctx context.Context) (int64, error) {
+// start returns when the deployment is ready for load. The caller must close it, even after a failure.
+func (b *bench) start(ctx context.Context, d *deployment, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
-	if err := c.Start(ctx); err != nil {
-		return 0, err
+	for range d.clusters {
+		if err := b.launch(d, binary); err != nil {
+			return err
+		}
 	}
-	if err := c.ready(ctx); err != nil {
-		return 0, err
+	for _, c := range d.running {
+		if err := d.settle(ctx, c); err != nil {
+			return err
+		}
 	}
-	return c.fill(ctx)
+	if b.latency {
+		return nil
+	}
+	return d.limit(ctx, b.cores, b.period)
 }
 
-// ready waits until all launched nodes are healthy and each leads one shard, and connects to them.
-func (c *cluster) ready(ctx context.Context) (err error) {
-	if err := c.AwaitHealthy(ctx); err != nil {
+// launch adds a cluster, without waiting for it.
+func (b *bench) launch(d *deployment, binary string) error {
+	dir, err := os.MkdirTemp(b.dir, "nodes-")
+	if err != nil {
 		return err
 	}
-	if c.clients, _, err = faults.DialEach(c.Cluster); err != nil || c.server != shardPerNode {
+	d.dirs = append(d.dirs, dir)
+	var args []string
+	if d.shards > 1 {
+		args = append(args, "--initial-splits", rig.Splits(d.shards))
+	}
+	if d.nodes > factor && !d.etcd {
+		args = append(args, "--replication-factor", strconv.Itoa(factor))
+	}
+	if b.profiles != "" {
+		args = append(args, "--enable-pprof")
+	}
+	c, err := faults.New(faults.Options{Binary: binary, Nodes: d.nodes, Dir: dir, Args: args})
+	if err != nil {
 		return err
 	}
-	if err := c.capVoters(ctx); err != nil {
+	d.running = append(d.running, c)
+	d.all = append(d.all, c.Nodes...)
+	for _, n := range c.Nodes {
+		if err := n.Launch(); err != nil {
+			return err
+		}
+		if b.latency {
+			continue
+		}
+		g, err := b.cgroups.create()
+		if err != nil {
+			return err
+		}
+		d.cgroups = append(d.cgroups, g)
+		if err := g.add(n.PID()); err != nil {
+			return fmt.Errorf("move %s into its cgroup: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// close removes the nodes, their cgroups and their directories.
+func (d *deployment) close() error {
+	// A capped process is slow to exit, so all exit at once.
+	var killing errgroup.Group
+	for _, n := range d.all {
+		killing.Go(n.Kill)
+	}
+	err := killing.Wait()
+	for _, g := range d.cgroups {
+		err = errors.Join(err, g.remove())
+	}
+	for _, dir := range d.dirs {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	return err
+}
+
+// settle waits until a cluster is healthy, and its voters and leaders are in place.
+func (l layout) settle(ctx context.Context, c *faults.Cluster) error {
+	if err := c.AwaitHealthy(ctx); err != nil || l.etcd {
 		return err
 	}
-	return poll(ctx, "each node to lead one shard", func() bool {
-		return !slices.ContainsFunc(c.Nodes, func(n *faults.Node) bool {
-			led, err := n.ShardsLed(ctx)
-			return err != nil || led != 1
-		})
+	if l.nodes > factor {
+		if err := capVoters(ctx, c); err != nil {
+			return err
+		}
+	}
+	return poll(ctx, "the leaders to spread", func() bool {
+		var led []int
+		for _, n := range c.Nodes {
+			shards, err := n.ShardsLed(ctx)
+			if err != nil {
+				return false
+			}
+			led = append(led, shards)
+		}
+		return rig.Spread(led, l.shards)
 	})
 }
 
-// capVoters sets the cap, if there is one, and waits until it has taken effect.
-func (c *cluster) capVoters(ctx context.Context) error {
-	if c.voters == 0 {
-		return nil
+// capVoters caps the system shard's voters, and waits until that has taken effect.
+func capVoters(ctx context.Context, c *faults.Cluster) error {
+	admin, err := dial(ctx, c.Endpoints()[:1])
+	if err != nil {
+		return err
 	}
-	conn := c.clients[0].ActiveConnection()
-	if _, err := latchkeyv1.NewPlacementClient(conn).SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: &c.voters}); err != nil {
+	defer func() { _ = admin.Close() }() // it reports only its own cancellation
+	conn := admin.ActiveConnection()
+	_, err = latchkeyv1.NewPlacementClient(conn).SetPlacement(ctx, &latchkeyv1.SetPlacementRequest{SystemVoters: new(int32(factor))})
+	if err != nil {
 		return fmt.Errorf("cap the voters: %w", err)
 	}
 	return poll(ctx, "the standbys to give up their votes", func() bool {
 		check, _ := latchkeyv1.NewChecksClient(conn).CheckCluster(ctx, &latchkeyv1.CheckClusterRequest{}) // a failure names no voters
-		return len(check.GetSystemVoters()) == int(c.voters)
+		return len(check.GetSystemVoters()) == factor
 	})
 }
 
 func poll(ctx context.Context, what string, ok func() bool) error {
 	for !ok() {
-		if !timing.Sleep(ctx, 200*time.Millisecond) {
+		if !timing.Sleep(ctx, 500*time.Millisecond) {
 			return fmt.Errorf("wait for %s: %w", what, ctx.Err())
 		}
 	}
 	return nil
 }
 
-// fill stores the data set and returns the most bytes that one node holds.
-func (c *cluster) fill(ctx context.Context) (most int64, _ error) {
-	value := strings.Repeat("v", valueSize)
-	g, writing := errgroup.WithContext(ctx)
-	g.SetLimit(32)
-	for prefix := range prefixes {
-		g.Go(func() error {
-			var puts []clientv3.Op
-			for i := range keysPerPrefix {
-				puts = append(puts, clientv3.OpPut(fmt.Sprintf("bench/%02x/data/%d", prefix, i), value))
-			}
-			_, err := c.clients[prefix%len(c.clients)].Txn(writing).Then(puts...).Commit()
-			return err
-		})
+// limit caps each node. A cap stands for a whole core that runs slowly, but it does not slow the timers. Heartbeats would
+// therefore take many times their real share, so the excess is added to the cap.
+func (d *deployment) limit(ctx context.Context, cores float64, period time.Duration) error {
+	idle, err := d.idleCores(ctx)
+	if err != nil {
+		return err
 	}
-	if err := g.Wait(); err != nil {
-		return 0, fmt.Errorf("store keys: %w", err)
+	d.idle = idle * (1 - cores)
+	// Three nodes do not divide evenly among two cores, so the reference begins on another core than the row.
+	first := 0
+	if d.isReference {
+		first = 1
 	}
-	for i, n := range c.Nodes {
-		err := poll(ctx, n.Name+" to hold its keys", func() bool {
-			bytes, complete := c.held(ctx, i)
-			most = max(most, bytes)
-			return complete
-		})
+	for i, n := range d.all {
+		// Without pinning, each core would keep a slice of the quota.
+		if err := errors.Join(d.cgroups[i].limit(cores+d.idle, period), pin(n.PID(), first+i)); err != nil {
+			return fmt.Errorf("cap %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// idleCores returns the cores that the median node uses without load, in the quietest of three seconds.
+func (d *deployment) idleCores(ctx context.Context) (float64, error) {
+	least := 1.0
+	for range 3 {
+		before, err := d.readCPU()
 		if err != nil {
 			return 0, err
 		}
+		if !timing.Sleep(ctx, time.Second) {
+			return 0, ctx.Err()
+		}
+		after, err := d.readCPU()
+		if err != nil {
+			return 0, err
+		}
+		least = min(least, rig.Median(after.coresSince(before)))
 	}
-	return most, nil
+	return least, nil
 }
 
-// held returns the bytes that a node holds, and whether they include its whole share of the data set.
-func (c *cluster) held(ctx context.Context, node int) (bytes int64, complete bool) {
-	if c.server == etcd {
-		// etcd commits its database in batches, and a hash forces that.
-		_, hashErr := c.clients[node].HashKV(ctx, c.Nodes[node].Client, 0)
-		status, err := c.clients[node].Status(ctx, c.Nodes[node].Client)
-		if err != nil || hashErr != nil {
-			return 0, false
-		}
-		return status.DbSizeInUse, status.DbSizeInUse >= prefixes*keysPerPrefix*valueSize
-	}
-	list, _ := faults.ListShards(ctx, c.clients[node]) // without a list, no key is counted
-	var keys int64
-	for _, s := range list.GetShards() {
-		keys += s.GetKeys()
-		if slices.ContainsFunc(s.GetReplicas(), func(r *latchkeyv1.Replica) bool { return r.GetName() == c.Nodes[node].Name }) {
-			bytes += s.GetBytes()
-		}
-	}
-	return bytes, keys == prefixes*keysPerPrefix
+// cpuReading has the CPU time that each node had used at some time.
+type cpuReading struct {
+	at   time.Time
+	used []time.Duration
 }
 
-// cpu returns the CPU time that each node has used.
-func (c *cluster) cpu() (used []time.Duration, err error) {
-	used = make([]time.Duration, len(c.Nodes))
-	for i, n := range c.Nodes {
-		if used[i], err = rig.CPU(n.PID()); err != nil {
-			return nil, fmt.Errorf("%s: %w\n%s", n.Name, err, n.Log())
+func (d *deployment) readCPU() (cpuReading, error) {
+	r := cpuReading{at: time.Now()}
+	for _, n := range d.all {
+		used, err := rig.CPU(n.PID())
+		if err != nil {
+			return r, fmt.Errorf("%s: %w\n%s", n.Name, err, n.Log())
 		}
+		r.used = append(r.used, used)
 	}
-	return used, nil
+	return r, nil
+}
+
+// coresSince returns the mean number of cores that each node has used since an earlier reading.
+func (r cpuReading) coresSince(earlier cpuReading) (cores []float64) {
+	for i, used := range r.used {
+		cores = append(cores, (used-earlier.used[i]).Seconds()/r.at.Sub(earlier.at).Seconds())
+	}
+	return cores
 }
