@@ -61,6 +61,9 @@ func (w *Writer) DeleteKeys(victims [][]byte, o Opts) (rev int64, n int, err err
 		}
 		n++
 	}
+	if n > 0 {
+		w.counters.leaseDeletes.Add(1)
+	}
 	return w.headerRev(), n, nil
 }
 

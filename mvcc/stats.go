@@ -10,6 +10,8 @@ type Stats struct {
 	// Puts, Deletes and Ranges count operations, including those in transactions. Txns counts the transactions that ran
 	// more than one operation. PutBytes is the total size of the keys and values put.
 	Puts, Deletes, Ranges, Txns, PutBytes int64
+	// LeaseDeletes counts the expired or revoked leases whose keys were deleted. As in etcd, Deletes omits them.
+	LeaseDeletes int64
 	// PhysicallyCompacted counts the versions that CompactPhysically has removed.
 	PhysicallyCompacted int64
 	// Lagging is the number of watchers that read history, and Queued the number of
@@ -19,9 +21,12 @@ type Stats struct {
 	KeyLocks int
 }
 
+// Writes returns the number of operations that change keys. A lock cycle has two, also if it ends with its lease.
+func (s Stats) Writes() int64 { return s.Puts + s.Deletes + s.LeaseDeletes }
+
 // counters holds the store's atomics that readers and the Writer update, mostly for Stats.
 type counters struct {
-	puts, deletes, ranges, txns, putBytes, physicallyCompacted atomic.Int64
+	puts, deletes, leaseDeletes, ranges, txns, putBytes, physicallyCompacted atomic.Int64
 	// scanned counts the changes and keys that lagging watchers have examined.
 	scanned atomic.Int64
 	// byCreation is set once a request could have used the creation index. Publish then builds the index.
@@ -34,7 +39,7 @@ func (s *Store) Stats() Stats {
 	c := &s.counters
 	stats := Stats{
 		Keys: int64(st.cur.Len()), Compacted: st.compact,
-		Puts: c.puts.Load(), Deletes: c.deletes.Load(), Ranges: c.ranges.Load(), Txns: c.txns.Load(),
+		Puts: c.puts.Load(), Deletes: c.deletes.Load(), LeaseDeletes: c.leaseDeletes.Load(), Ranges: c.ranges.Load(), Txns: c.txns.Load(),
 		PutBytes: c.putBytes.Load(), PhysicallyCompacted: c.physicallyCompacted.Load(), KeyLocks: st.keyLocks.len(),
 	}
 	s.hub.mu.Lock()

@@ -74,3 +74,19 @@ func fatal(tb testing.TB, err error) {
 		tb.Fatal(err)
 	}
 }
+
+// A lock that ends with its lease is as much load as one that is deleted.
+func TestTheEndOfALeaseWithKeysIsAWrite(t *testing.T) {
+	e := memEnv(t)
+	e.put("a", "")
+	e.put("b", "")
+	for range 2 { // the second time, the keys are gone
+		e.apply(func(w *Writer) {
+			_, _, err := w.DeleteKeys([][]byte{[]byte("a"), []byte("b")}, Opts{})
+			fatal(t, err)
+		})
+	}
+	if s := e.s.Stats(); s.Writes() != 3 || s.Deletes != 0 {
+		t.Errorf("got %d writes and %d deletes, want 3 and 0", s.Writes(), s.Deletes)
+	}
+}

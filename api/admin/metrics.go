@@ -17,7 +17,7 @@ func perShard(name, help string) *prometheus.Desc {
 var (
 	keysMetric     = perShard("keys", "Current keys of the shard.")
 	bytesMetric    = perShard("bytes", "Logical size of the shard's keys, retained history and leases.")
-	writesMetric   = perShard("writes_total", "Puts and deletes that this node's replica has applied.")
+	writesMetric   = perShard("writes_total", "Puts, deletes and ends of leases with keys that this node's replica has applied.")
 	readsMetric    = perShard("reads_total", "Range reads of this node's replica, including those inside writes.")
 	leaderMetric   = perShard("is_leader", "1 if this node leads the shard.")
 	reshardsMetric = prometheus.NewDesc("latchkey_shard_reshards_total", "Splits and merges in the cluster, by outcome.", []string{"outcome"}, nil)
@@ -50,7 +50,7 @@ func (s *Service) Collect(out chan<- prometheus.Metric) {
 			stats := replica.Store().Stats()
 			emit(keysMetric, prometheus.GaugeValue, stats.Keys, shard)
 			emit(bytesMetric, prometheus.GaugeValue, replica.Store().Size()+replica.LeaseSize(), shard)
-			emit(writesMetric, prometheus.CounterValue, stats.Puts+stats.Deletes, shard)
+			emit(writesMetric, prometheus.CounterValue, stats.Writes(), shard)
 			emit(readsMetric, prometheus.CounterValue, stats.Ranges, shard)
 		} else if report, ok := s.c.Board.Shard(r.Shard); ok {
 			emit(keysMetric, prometheus.GaugeValue, report.Keys, shard)

@@ -19,7 +19,7 @@ type reading struct {
 
 func readingOf(d *shard.Data) reading {
 	stats := d.Store().Stats()
-	return reading{at: time.Now(), writes: stats.Puts + stats.Deletes, reads: stats.Ranges, applying: d.ApplyTime()}
+	return reading{at: time.Now(), writes: stats.Writes(), reads: stats.Ranges, applying: d.ApplyTime()}
 }
 
 // rates are operations per second, and the fraction of the time spent applying commands.

@@ -150,6 +150,7 @@ func addCounters(sum *mvcc.Stats, d *shard.Data) {
 	s := d.Store().Stats()
 	sum.Puts += s.Puts
 	sum.Deletes += s.Deletes
+	sum.LeaseDeletes += s.LeaseDeletes
 	sum.Ranges += s.Ranges
 	sum.Txns += s.Txns
 	sum.PutBytes += s.PutBytes
