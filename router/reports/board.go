@@ -22,8 +22,6 @@ const (
 	keepRetired = time.Minute
 	// maxShards bounds the shards of one report: a full map and the targets of one reshard.
 	maxShards = 512
-	// maxAdviceBytes bounds the keys and texts of all advice in one report.
-	maxAdviceBytes = 64 << 10
 	// maxReportBytes bounds an encoded report.
 	maxReportBytes = 1 << 20
 )
@@ -59,17 +57,6 @@ type Follower struct {
 	Match uint64
 	// Responsive says that the replica answers over Raft.
 	Responsive bool
-}
-
-// Advice says where to split a shard, or why no split helps.
-type Advice struct {
-	// Key divides the load and SizeKey the data. Each may be nil.
-	Key, SizeKey []byte
-	// Hot is the lock or key that takes too much of the load for any split to help, or nil.
-	Hot       []byte
-	HotIsLock bool
-	// Obstacle says why there is neither a split key nor a hot key.
-	Obstacle string
 }
 
 // Fresh reports whether Node probably still leads the shard.
@@ -176,12 +163,10 @@ func (b *Board) post(r *Report) {
 }
 
 func shardOf(node uint64, r *ShardReport, at time.Time) Shard {
-	a := r.GetAdvice()
 	s := Shard{
 		ID: r.GetId(), Node: node, Term: r.GetTerm(), Applied: r.GetApplied(), At: at, Rev: r.GetRevision(), Compacted: r.GetCompacted(),
 		Bytes: r.GetBytes(), Keys: r.GetKeys(), Leases: r.GetLeases(), Writes: r.GetWritesPerSecond(), Reads: r.GetReadsPerSecond(),
-		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(),
-		Advice: Advice{Key: a.GetKey(), SizeKey: a.GetSizeKey(), Hot: a.GetHot(), HotIsLock: a.GetHotIsLock(), Obstacle: a.GetObstacle()},
+		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(), Advice: adviceOf(r.GetAdvice()),
 	}
 	for _, f := range r.GetFollowers() {
 		s.Followers = append(s.Followers, Follower{Node: f.GetNode(), Match: f.GetMatch(), Responsive: f.GetResponsive()})

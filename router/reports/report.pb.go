@@ -374,6 +374,8 @@ type AdviceReport struct {
 	HotIsLock     bool                   `protobuf:"varint,3,opt,name=hot_is_lock,json=hotIsLock,proto3" json:"hot_is_lock,omitempty"`
 	Obstacle      string                 `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	SizeKey       []byte                 `protobuf:"bytes,5,opt,name=size_key,json=sizeKey,proto3" json:"size_key,omitempty"`
+	Cuts          []*CutReport           `protobuf:"bytes,6,rep,name=cuts,proto3" json:"cuts,omitempty"`
+	UnnamedGrants float64                `protobuf:"fixed64,7,opt,name=unnamed_grants,json=unnamedGrants,proto3" json:"unnamed_grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +445,73 @@ func (x *AdviceReport) GetSizeKey() []byte {
 	return nil
 }
 
+func (x *AdviceReport) GetCuts() []*CutReport {
+	if x != nil {
+		return x.Cuts
+	}
+	return nil
+}
+
+func (x *AdviceReport) GetUnnamedGrants() float64 {
+	if x != nil {
+		return x.UnnamedGrants
+	}
+	return 0
+}
+
+// CutReport is a possible split key, with the share of the shard's writes that lie before it.
+type CutReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Share         float32                `protobuf:"fixed32,2,opt,name=share,proto3" json:"share,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CutReport) Reset() {
+	*x = CutReport{}
+	mi := &file_router_reports_report_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CutReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CutReport) ProtoMessage() {}
+
+func (x *CutReport) ProtoReflect() protoreflect.Message {
+	mi := &file_router_reports_report_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CutReport.ProtoReflect.Descriptor instead.
+func (*CutReport) Descriptor() ([]byte, []int) {
+	return file_router_reports_report_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CutReport) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *CutReport) GetShare() float32 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
 var File_router_reports_report_proto protoreflect.FileDescriptor
 
 const file_router_reports_report_proto_rawDesc = "" +
@@ -484,13 +553,18 @@ const file_router_reports_report_proto_rawDesc = "" +
 	"\x05match\x18\x02 \x01(\x04R\x05match\x12\x1e\n" +
 	"\n" +
 	"responsive\x18\x03 \x01(\bR\n" +
-	"responsive\"\x89\x01\n" +
+	"responsive\"\xea\x01\n" +
 	"\fAdviceReport\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x10\n" +
 	"\x03hot\x18\x02 \x01(\fR\x03hot\x12\x1e\n" +
 	"\vhot_is_lock\x18\x03 \x01(\bR\thotIsLock\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\tR\bobstacle\x12\x19\n" +
-	"\bsize_key\x18\x05 \x01(\fR\asizeKeyB0Z.github.com/latchkey-db/latchkey/router/reportsb\x06proto3"
+	"\bsize_key\x18\x05 \x01(\fR\asizeKey\x128\n" +
+	"\x04cuts\x18\x06 \x03(\v2$.latchkey.internal.reports.CutReportR\x04cuts\x12%\n" +
+	"\x0eunnamed_grants\x18\a \x01(\x01R\runnamedGrants\"3\n" +
+	"\tCutReport\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\x02R\x05shareB0Z.github.com/latchkey-db/latchkey/router/reportsb\x06proto3"
 
 var (
 	file_router_reports_report_proto_rawDescOnce sync.Once
@@ -504,22 +578,24 @@ func file_router_reports_report_proto_rawDescGZIP() []byte {
 	return file_router_reports_report_proto_rawDescData
 }
 
-var file_router_reports_report_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_router_reports_report_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_router_reports_report_proto_goTypes = []any{
 	(*Report)(nil),         // 0: latchkey.internal.reports.Report
 	(*ShardReport)(nil),    // 1: latchkey.internal.reports.ShardReport
 	(*FollowerReport)(nil), // 2: latchkey.internal.reports.FollowerReport
 	(*AdviceReport)(nil),   // 3: latchkey.internal.reports.AdviceReport
+	(*CutReport)(nil),      // 4: latchkey.internal.reports.CutReport
 }
 var file_router_reports_report_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.reports.Report.shards:type_name -> latchkey.internal.reports.ShardReport
 	2, // 1: latchkey.internal.reports.ShardReport.followers:type_name -> latchkey.internal.reports.FollowerReport
 	3, // 2: latchkey.internal.reports.ShardReport.advice:type_name -> latchkey.internal.reports.AdviceReport
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 3: latchkey.internal.reports.AdviceReport.cuts:type_name -> latchkey.internal.reports.CutReport
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_router_reports_report_proto_init() }
@@ -533,7 +609,7 @@ func file_router_reports_report_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_router_reports_report_proto_rawDesc), len(file_router_reports_report_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

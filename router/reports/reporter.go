@@ -120,17 +120,14 @@ func (r *Reporter) collect(state *system.State) *Report {
 	if r.c.Condition != nil {
 		r.c.Condition().addTo(report)
 	}
-	room := maxAdviceBytes
+	room := adviceRoom{basic: maxAdviceBytes, cuts: maxAdviceBytes}
 	for _, id := range slices.Sorted(maps.Keys(led)) {
 		s := describe(led[id], state.Shards[id], r.meter.rates(id, readingOf(led[id])))
 		if s.GetTerm() == 0 || len(report.GetShards()) == maxShards {
 			continue
 		}
 		if a, ok := advice[id]; ok {
-			if size := len(a.Key) + len(a.SizeKey) + len(a.Hot) + len(a.Obstacle); size <= room {
-				room -= size
-				s.Advice = &AdviceReport{Key: a.Key, SizeKey: a.SizeKey, Hot: a.Hot, HotIsLock: a.HotIsLock, Obstacle: a.Obstacle}
-			}
+			s.Advice = room.encode(&a)
 		}
 		report.Shards = append(report.Shards, s)
 	}
