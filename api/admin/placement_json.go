@@ -19,6 +19,7 @@ type Status struct {
 	Plan            []stepJSON   `json:"plan"`
 	Hot             []hotJSON    `json:"hot"`
 	Warnings        []string     `json:"warnings"`
+	Advice          []string     `json:"advice"`
 }
 
 // settingsJSON has all settings in a response, and those to change in a request.
@@ -80,7 +81,7 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 		},
 		Driver: r.GetDriver(), Stale: r.GetStale(), Nodes: []nodeJSON{}, Shards: r.GetShards(),
 		UnderReplicated: append([]uint64{}, r.GetUnderReplicated()...), Running: stepsOf(r.GetRunning()), Plan: stepsOf(r.GetPlan()),
-		Hot: []hotJSON{}, Warnings: append([]string{}, r.GetWarnings()...),
+		Hot: []hotJSON{}, Warnings: append([]string{}, r.GetWarnings()...), Advice: append([]string{}, r.GetAdvice()...),
 	}
 	for _, n := range r.GetNodes() {
 		status.Nodes = append(status.Nodes, nodeJSON{

@@ -753,6 +753,7 @@ components:
         plan: {type: array, items: {$ref: '#/components/schemas/PlacementStep'}, description: 'The next steps, at most one per shard.'}
         hot: {type: array, items: {$ref: '#/components/schemas/HotSpot'}}
         warnings: {type: array, items: {type: string}, description: Problems that no step solves.}
+        advice: {type: array, items: {type: string}, description: 'Why some nodes add no capacity, each with the change that helps.'}
     PlacementNode:
       type: object
       properties:

@@ -135,7 +135,8 @@ type Shard struct {
 	// The logical size of the keys, their retained history and the leases.
 	Bytes int64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Puts and deletes per second over the last ten seconds, from the clients of all nodes. Each
-	// operation of a transaction or a lock call counts. Lease grants and renewals do not.
+	// operation of a transaction or a lock call counts, and so does the end of a lease that has keys.
+	// Lease grants and renewals do not.
 	WritesPerSecond float64 `protobuf:"fixed64,8,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
 	// Range reads per second over the last ten seconds: those that the replica served, and
 	// those inside any node's writes.
@@ -993,7 +994,9 @@ type PlacementStatus struct {
 	Plan []*PlacementStep `protobuf:"bytes,8,rep,name=plan,proto3" json:"plan,omitempty"`
 	Hot  []*HotSpot       `protobuf:"bytes,9,rep,name=hot,proto3" json:"hot,omitempty"`
 	// Problems that no step solves.
-	Warnings      []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Why some nodes add no capacity, each with the change that helps.
+	Advice        []string `protobuf:"bytes,11,rep,name=advice,proto3" json:"advice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1094,6 +1097,13 @@ func (x *PlacementStatus) GetHot() []*HotSpot {
 func (x *PlacementStatus) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *PlacementStatus) GetAdvice() []string {
+	if x != nil {
+		return x.Advice
 	}
 	return nil
 }
@@ -1480,7 +1490,7 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\vsplit_bytes\x18\a \x01(\x03R\n" +
 	"splitBytes\x12#\n" +
 	"\rsystem_voters\x18\b \x01(\x05R\fsystemVoters\x12+\n" +
-	"\x11preferred_leaders\x18\t \x01(\tR\x10preferredLeaders\"\x9a\x03\n" +
+	"\x11preferred_leaders\x18\t \x01(\tR\x10preferredLeaders\"\xb2\x03\n" +
 	"\x0fPlacementStatus\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.latchkey.v1.PlacementSettingsR\bsettings\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1492,7 +1502,8 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x04plan\x18\b \x03(\v2\x1a.latchkey.v1.PlacementStepR\x04plan\x12&\n" +
 	"\x03hot\x18\t \x03(\v2\x14.latchkey.v1.HotSpotR\x03hot\x12\x1a\n" +
 	"\bwarnings\x18\n" +
-	" \x03(\tR\bwarnings\"\xaa\x02\n" +
+	" \x03(\tR\bwarnings\x12\x16\n" +
+	"\x06advice\x18\v \x03(\tR\x06advice\"\xaa\x02\n" +
 	"\rPlacementNode\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
