@@ -4,6 +4,7 @@ package sample
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,9 +32,9 @@ type Sampler struct{ shards map[uint64]*tapped }
 type tapped struct {
 	data  *shard.Data
 	round atomic.Pointer[round]
-	// candidate is the key to confirm in the current round, and advice the result of the last one.
-	candidate []byte
-	advice    reports.Advice
+	// candidates are the keys to confirm in the current round, and advice the result of the last one.
+	candidates candidates
+	advice     reports.Advice
 	// sizeKey was chosen at sizedAt.
 	sizeKey []byte
 	sizedAt time.Time
@@ -50,12 +51,12 @@ type round struct {
 }
 
 // offer keeps a request with the probability that reservoir sampling requires.
-func (r *round) offer(request proto.Message, get lookup) {
+func (r *round) offer(request proto.Message, in contents) {
 	slot := rand.Int64N(r.seen.Add(1))
 	if slot >= sampleSize {
 		return
 	}
-	s := intervalOf(request, get)
+	s := intervalOf(request, in)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.kept) < sampleSize {
@@ -94,9 +95,9 @@ func (s *Sampler) Advise(state *system.State, led map[uint64]*shard.Data) map[ui
 }
 
 func tap(d *shard.Data) *tapped {
-	t, get := &tapped{data: d}, lookupIn(d.Store())
+	t, in := &tapped{data: d}, contentsOf(d)
 	t.round.Store(&round{began: time.Now()})
-	d.Tap(func(request proto.Message) { t.round.Load().offer(request, get) })
+	d.Tap(func(request proto.Message) { t.round.Load().offer(request, in) })
 	return t
 }
 
@@ -107,18 +108,19 @@ func (t *tapped) advise(settings system.PlacementRecord) reports.Advice {
 	case age >= window/2 && r.seen.Load() >= minSample:
 		t.round.Store(&round{began: time.Now()})
 		r.mu.Lock()
-		if len(r.kept) > 0 {
-			t.advice, t.candidate = advise(r.kept, t.candidate)
-		}
+		kept := slices.Clone(r.kept) // a write that still sees this round must not wait for the analysis
 		r.mu.Unlock()
+		if len(kept) > 0 {
+			t.advice, t.candidates = advise(kept, t.candidates)
+		}
 	case age >= maxRoundWindows*window:
 		t.round.Store(&round{began: time.Now()})
-		t.advice, t.candidate = reports.Advice{Obstacle: "it has too few requests to sample"}, nil
+		t.advice, t.candidates = reports.Advice{Obstacle: "it has too few requests to sample"}, candidates{}
 	}
 	if t.data.Store().Size()+t.data.LeaseSize() <= settings.SplitBytes {
 		t.sizeKey, t.sizedAt = nil, time.Time{}
 	} else if time.Since(t.sizedAt) >= window {
-		t.sizeKey, t.sizedAt = sizeKey(t.data.Store()), time.Now()
+		t.sizeKey, t.sizedAt = sizeKey(t.data), time.Now()
 	}
 	advice := t.advice
 	advice.SizeKey = t.sizeKey
