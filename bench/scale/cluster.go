@@ -22,6 +22,7 @@ const setupTimeout = 2 * time.Minute
 // deployment is the running clusters of a row or of its reference.
 type deployment struct {
 	layout
+	binary      string
 	isReference bool
 
 	dirs    []string
@@ -34,11 +35,11 @@ type deployment struct {
 }
 
 // start returns when the deployment is ready for load. The caller must close it, even after a failure.
-func (b *bench) start(ctx context.Context, d *deployment, binary string) error {
+func (b *bench) start(ctx context.Context, d *deployment) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	for range d.clusters {
-		if err := b.launch(d, binary); err != nil {
+		if err := b.launch(d); err != nil {
 			return err
 		}
 	}
@@ -54,7 +55,7 @@ func (b *bench) start(ctx context.Context, d *deployment, binary string) error {
 }
 
 // launch adds a cluster, without waiting for it.
-func (b *bench) launch(d *deployment, binary string) error {
+func (b *bench) launch(d *deployment) error {
 	dir, err := os.MkdirTemp(b.dir, "nodes-")
 	if err != nil {
 		return err
@@ -70,7 +71,7 @@ func (b *bench) launch(d *deployment, binary string) error {
 	if b.profiles != "" {
 		args = append(args, "--enable-pprof")
 	}
-	c, err := faults.New(faults.Options{Binary: binary, Nodes: d.nodes, Dir: dir, Args: args})
+	c, err := faults.New(faults.Options{Binary: d.binary, Nodes: d.nodes, Dir: dir, Args: args})
 	if err != nil {
 		return err
 	}

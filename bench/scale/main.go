@@ -5,8 +5,9 @@
 //	go run ./bench/scale -latency -for 3s
 //
 // All nodes share one machine, so each gets a cgroup with the same small CPU cap, in place of a machine of its own.
-// A row is a cluster that clients saturate with lock cycles. Its reference is three nodes with one shard, of the same
-// binary, which run the same workload at the same time. bench/README.md lists the rows and workloads.
+// A row is a cluster that clients saturate with lock cycles. Its reference is three Latchkey nodes with one shard,
+// which run the same workload at the same time. They use the row's binary, or for etcd the first one of -latchkey.
+// bench/README.md lists the rows and workloads.
 //
 // The command prints each sample to standard error, and at the end a Markdown table of medians over alternating rounds:
 //
@@ -91,16 +92,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) (err error
 }
 
 // prepare builds the missing binaries, and sets what the nodes inherit from this process.
-func (b *bench) prepare(ctx context.Context) (err error) {
+func (b *bench) prepare(ctx context.Context) error {
 	for _, r := range b.rows {
-		if r.binary.path != "" {
-			continue
-		}
-		build := rig.BuildLatchkey
-		if r.etcd {
-			build = rig.BuildEtcd
-		}
-		if r.binary.path, err = build(ctx, b.dir); err != nil {
+		if err := errors.Join(r.binary.build(ctx, b.dir), r.reference.build(ctx, b.dir)); err != nil {
 			return err
 		}
 	}

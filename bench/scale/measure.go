@@ -16,10 +16,10 @@ import (
 
 // measureRow starts a row and its reference, and takes a sample of each workload.
 func (b *bench) measureRow(ctx context.Context, r row, round int) (err error) {
-	deployments := []*deployment{{layout: r.layout}}
+	deployments := []*deployment{{layout: r.layout, binary: r.binary.path}}
 	clients := b.clients
 	if !b.latency {
-		deployments = append(deployments, &deployment{layout: r.reference(), isReference: true})
+		deployments = append(deployments, &deployment{layout: referenceLayout, binary: r.reference.path, isReference: true})
 		clients = []int{0}
 	}
 	defer func() {
@@ -29,7 +29,7 @@ func (b *bench) measureRow(ctx context.Context, r row, round int) (err error) {
 	}()
 	starting, startCtx := errgroup.WithContext(ctx)
 	for _, d := range deployments {
-		starting.Go(func() error { return b.start(startCtx, d, r.binary.path) })
+		starting.Go(func() error { return b.start(startCtx, d) })
 	}
 	if err := starting.Wait(); err != nil {
 		return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -31,6 +32,18 @@ type options struct {
 
 // binary is a server. Its path is empty until it is built, unless the user gave one.
 type binary struct{ name, path string }
+
+// build builds the binary in dir, unless it has a path.
+func (b *binary) build(ctx context.Context, dir string) (err error) {
+	switch {
+	case b.path != "":
+	case b.name == etcdName:
+		b.path, err = rig.BuildEtcd(ctx, dir)
+	default:
+		b.path, err = rig.BuildLatchkey(ctx, dir)
+	}
+	return err
+}
 
 func parse(args []string, out io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("scale", flag.ContinueOnError)

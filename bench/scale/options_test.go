@@ -66,3 +66,14 @@ func TestParseRejects(t *testing.T) {
 		}
 	}
 }
+
+func TestReferenceIsLatchkey(t *testing.T) {
+	o, err := parseLine(t, "-rows six,etcd -latchkey new=BIN,old=BIN")
+	var got []string
+	for _, r := range o.rows {
+		got = append(got, r.binary.name+" against "+r.reference.name)
+	}
+	if diff := cmp.Diff([]string{"new against new", "old against old", "etcd against new"}, got); err != nil || diff != "" {
+		t.Errorf("%v (-want +got):\n%s", err, diff)
+	}
+}

@@ -68,7 +68,7 @@ func (rounds series) lastCells() string {
 
 func throughputTable(samples []sample) string {
 	var b strings.Builder
-	b.WriteString("The ratio is the throughput against three nodes with one shard, of the same binary. All nodes have the same CPU cap.\n\n")
+	b.WriteString("The ratio is the throughput against three Latchkey nodes with one shard. All nodes have the same CPU cap.\n\n")
 	b.WriteString(firstColumns + "| Ratio | Range | Caps used | Reference's server CPU, µs " + lastColumns)
 	b.WriteString("|---|---|---" + strings.Repeat("|--:", 10) + "|\n")
 	for _, rounds := range bySubject(samples) {
@@ -93,7 +93,7 @@ func latencyTable(samples []sample) string {
 
 func chart(samples []sample) rig.Chart {
 	c := rig.Chart{
-		Title: "Lock throughput relative to three nodes with one shard",
+		Title: "Lock throughput relative to three Latchkey nodes with one shard",
 		Unit:  "Every node has the same CPU cap, on one machine; more is better",
 	}
 	binaries := make(map[string]bool)

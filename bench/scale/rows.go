@@ -14,7 +14,7 @@ const (
 	latencyRows = "three,nine"
 	// etcdName is the name of etcd's binary.
 	etcdName = "etcd"
-	// factor is the replication factor, the number of the system shard's voters, and the size of the reference.
+	// factor is the replication factor, and the number of the system shard's voters.
 	factor = 3
 )
 
@@ -30,18 +30,17 @@ var presets = map[string]struct {
 	layout
 	workloads string
 }{
-	"three":          {layout{clusters: 1, nodes: 3, shards: 1}, "mutex"},
+	"three":          {referenceLayout, "mutex"},
 	"six":            {layout{clusters: 1, nodes: 6, shards: 2}, "mutex"},
 	"nine":           {layout{clusters: 1, nodes: 9, shards: 3}, allWorkloads},
 	"nine-unsharded": {layout{clusters: 1, nodes: 9, shards: 1}, "mutex"},
 	"etcd":           {layout{clusters: 1, nodes: 9, shards: 1, etcd: true}, "mutex"},
+	"etcd-three":     {layout{clusters: 1, nodes: 3, shards: 1, etcd: true}, "mutex"},
 	"separate":       {layout{clusters: 3, nodes: 3, shards: 1}, "mutex"},
 }
 
-// reference returns the layout that l is compared with.
-func (l layout) reference() layout {
-	return layout{clusters: 1, nodes: factor, shards: 1, etcd: l.etcd}
-}
+// referenceLayout is the cluster that all rows are compared with.
+var referenceLayout = layout{clusters: 1, nodes: 3, shards: 1}
 
 func (l layout) title() string {
 	if l.etcd {
@@ -60,12 +59,15 @@ func (l layout) title() string {
 // row is a layout with a binary, and the workloads that run on it.
 type row struct {
 	layout
-	name      string
-	binary    *binary
+	name   string
+	binary *binary
+	// reference is the binary of the reference: the row's own, or for etcd the first Latchkey.
+	reference *binary
 	workloads []workload
 }
 
-// parseRows returns each row of a list once for each binary that can run it. If works is empty, each row has its default workloads.
+// parseRows returns each row of a list once for each binary that can run it. The first binary must be Latchkey.
+// If works is empty, each row has its default workloads.
 func parseRows(list, works string, binaries []*binary) (rows []row, _ error) {
 	for word := range strings.SplitSeq(list, ",") {
 		name, only, restricted := strings.Cut(word, "@")
@@ -76,7 +78,10 @@ func parseRows(list, works string, binaries []*binary) (rows []row, _ error) {
 		before := len(rows)
 		for _, b := range binaries {
 			if r.etcd == (b.name == etcdName) && (!restricted || b.name == only) {
-				r.binary = b
+				r.binary, r.reference = b, b
+				if r.etcd {
+					r.reference = binaries[0]
+				}
 				rows = append(rows, r)
 			}
 		}
