@@ -256,6 +256,38 @@ def test_cancelled_block_ignores_the_thread_of_another_task(server, name):
     assert server.tokens(name) == []
 
 
+def test_failed_block_ignores_a_thread_that_has_finished_its_job(server, name):
+    left = threading.Event()
+
+    class Lingering(ThreadPoolExecutor):
+        """Keeps a thread in its job's frame after the job has reported its result."""
+
+        def submit(self, function, *args):
+            ready = threading.Event()
+            super().submit(ready.wait, PATIENCE)
+            job = super().submit(function, *args)
+            job.add_done_callback(lambda _: (done.set(), left.wait(PATIENCE)))
+            ready.set()
+            return job
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(Lingering(1))
+        async with latchkey.AsyncClient(server.address) as client:
+            with contextlib.suppress(KeyError):
+                async with client.lock(name, ttl=600) as grant:
+                    job = asyncio.create_task(asyncio.to_thread(int))
+                    await asyncio.sleep(0)
+                    done.wait(PATIENCE)
+                    raise KeyError
+            awaited = grant._session.revoked.wait(0)
+            left.set()
+            await job
+        assert (awaited, server.tokens(name)) == (True, [])
+
+    done = threading.Event()
+    asyncio.run(main())
+
+
 GREEN = {
     "gevent": "import gevent as green, gevent.monkey; gevent.monkey.patch_all()",
     "eventlet": "import warnings; warnings.simplefilter('ignore')\n"

@@ -20,7 +20,8 @@ def running_jobs() -> list[Job]:
     """Return the jobs that other threads of any ThreadPoolExecutor are running."""
     stacks = sys._current_frames()
     stacks.pop(threading.get_ident(), None)
-    return [job for frame in stacks.values() for job in _jobs_of(frame)]
+    # A thread stays in a job's frame for a moment after it has reported the result.
+    return [job for frame in stacks.values() for job in _jobs_of(frame) if not job.future.done()]
 
 
 def _jobs_of(frame: FrameType | None) -> Iterator[Job]:
