@@ -57,7 +57,7 @@ func placementCommand(s Streams) *cobra.Command {
 	drain.Flags().BoolVar(&p.noWait, "no-wait", false, "return as soon as the drain has started")
 	return group(placement,
 		command("status", "Show the settings, the nodes, the running steps and any problems", p.status, p.showStatus),
-		command("plan", "Show the next steps and their reasons", p.status, p.showPlan),
+		command("plan", "Show the next steps, and why any nodes add no capacity", p.status, p.showPlan),
 		set,
 		command("pause", "Start no more moves, splits or merges, not even repairs", pause(true), p.showSettings),
 		command("resume", "Undo pause", pause(false), p.showSettings),
@@ -121,7 +121,7 @@ func (p *placer) shown(s Streams, run func(context.Context, []string) (*placemen
 			}
 			err = p.out.flush()
 			if status.GetStale() && !p.json {
-				p.note("warning: the node could not reach the placement driver, so this is its own view and may be out of date")
+				p.note("warning: the node could not reach the node that runs placement, so this is its own view and may be out of date")
 			}
 			return err
 		})
@@ -193,7 +193,7 @@ func drainProgress(status *placementStatus, name string) (line string, done bool
 	}
 	switch {
 	case status.GetStale():
-		return "waiting for the placement driver", false, nil
+		return "waiting for the node that runs placement", false, nil
 	case i < 0 || nodes[i].GetReplicas() == 0:
 		return "", true, nil
 	case nodes[i].GetRole() != "draining" && nodes[i].GetRole() != "leaving":

@@ -77,6 +77,10 @@ func (p *placer) showPlan(status *placementStatus) {
 		p.showSteps(status.GetRunning(), status.GetPlan())
 	}
 	p.showProblems(status)
+	for _, advice := range status.GetAdvice() {
+		p.section()
+		p.out.row("Capacity: " + advice)
+	}
 }
 
 func (p *placer) showSteps(running, planned []*latchkeyv1.PlacementStep) {

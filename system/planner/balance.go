@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -26,7 +27,7 @@ func gain(from, to, lost, gained float64) float64 {
 
 // balance changes the targets of shards to even out first the copysets and then the nodes of the large one.
 func (p *planning) balance() {
-	if slices.ContainsFunc(p.shards, func(s *placed) bool { return !s.Measured && s.Leader != 0 }) {
+	if p.measuring() {
 		return
 	}
 	for moved := true; moved; {
@@ -61,6 +62,10 @@ func (p *planning) balanceCopysets() bool {
 		total := s.weight * float64(p.Factor)
 		for i, set := range p.Copysets {
 			g := gain(levels[s.copyset], levels[i], total/float64(len(p.Copysets[s.copyset])), total/float64(len(set)))
+			if shards[i] == 0 {
+				// A few shards cannot use all nodes of a large copyset, so its level hides what an empty one gains.
+				g = max(g, min(s.weight, p.weight[slices.MaxFunc(s.target, p.byWeight)]-s.weight))
+			}
 			if g > most && !slices.ContainsFunc(set, s.reverses) {
 				best, copyset, most = s, i, g
 			}
@@ -69,11 +74,13 @@ func (p *planning) balanceCopysets() bool {
 	if best == nil {
 		return false
 	}
-	best.reason = fmt.Sprintf("the copyset %s carries %.0f%% less per node than %s",
+	best.reason = fmt.Sprintf("the group %s carries %.0f%% less per node than %s",
 		p.names(p.Copysets[copyset]), 100*(1-levels[copyset]/levels[best.copyset]), p.names(p.Copysets[best.copyset]))
 	p.assign(best, copyset)
 	return true
 }
+
+func (p *planning) byWeight(a, b uint64) int { return cmp.Compare(p.weight[a], p.weight[b]) }
 
 // balanceNodes moves the replica within a copyset that gains most, and reports whether there is one. Only a
 // copyset with leftover nodes has a choice.

@@ -14,6 +14,8 @@ import (
 type Cluster struct {
 	// Factor is the replication factor, or 0 if every node holds every shard.
 	Factor int
+	// SystemVoters caps the voters of the system shard, unless it is 0.
+	SystemVoters int
 	// Paused makes every step wait, except for cancellations.
 	Paused bool
 	// Auto allows splits and merges. SplitLoad is in writes per second, and SplitBytes in bytes of current data.
@@ -80,17 +82,29 @@ type Shard struct {
 	// Measured says that they cover a whole window.
 	Load, Busy float64
 	Measured   bool
-	// Peak is the highest load of the merge period. Observed says that the shard has served throughout it.
-	Peak     float64
-	Observed bool
+	// Peak and PeakBusy are the highest Load and Busy of the merge period. Observed says that the shard has served
+	// throughout it, and Needed that a plan of that period had it in Plan.Needed.
+	Peak, PeakBusy   float64
+	Observed, Needed bool
 	// Bytes is the size of the current keys and leases, without history.
 	Bytes int64
 	// LoadKey divides the shard's load and SizeKey its data. Each is nil if no key does.
 	LoadKey, SizeKey []byte
+	// Cuts divide the load in other ratios than LoadKey. They may be missing.
+	Cuts []Cut
+	// UnnamedGrants is the share of the requests that grant a lease without naming its lock.
+	UnnamedGrants float64
 	// Hot is a lock or key that takes most of the load. Otherwise Obstacle may say why there is no LoadKey.
 	Hot       []byte
 	HotIsLock bool
 	Obstacle  string
+}
+
+// Cut is a possible split key.
+type Cut struct {
+	Key []byte
+	// Share is the fraction of the shard's load that lies before Key.
+	Share float64
 }
 
 // Move is a shard's latest move.

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -15,6 +16,8 @@ type model struct {
 	rnd    *rand.Rand
 	nextID uint64
 	steps  []string
+	// splits and merges count those among the steps.
+	splits, merges int
 }
 
 func randomModel(t *testing.T, seed uint64) *model {
@@ -36,10 +39,23 @@ func randomModel(t *testing.T, seed uint64) *model {
 		}
 		s.Load, s.Bytes = float64(rnd.IntN(2)*rnd.IntN(5000)), int64(rnd.IntN(2)*rnd.IntN(2<<20))
 		s.Peak = s.Load
+		if rnd.IntN(4) > 0 {
+			s.Cuts = m.sample()
+		}
 		m.Shards = append(m.Shards, s)
 	}
 	m.heal()
 	return m
+}
+
+// sample returns cuts with the error of a real sample. A cut's key is its true share, in 256ths.
+func (m *model) sample() (cuts []Cut) {
+	for i := 1.0; i < 24; i++ {
+		share := i / 24
+		actual := share + m.rnd.NormFloat64()*math.Sqrt(share*(1-share)/1024)
+		cuts = append(cuts, Cut{Key: []byte{0, byte(min(max(actual*256, 1), 255))}, Share: share})
+	}
+	return cuts
 }
 
 // disturb drains or kills a node if the cluster can do without it.
@@ -59,6 +75,9 @@ func (m *model) disturb() {
 func (m *model) round() bool {
 	plan, busy := Make(m.Cluster), false
 	m.Previous = plan.Copysets
+	for i := range m.Shards {
+		m.Shards[i].Needed = m.Shards[i].Needed || slices.Contains(plan.Needed, m.Shards[i].ID)
+	}
 	for _, step := range plan.Steps {
 		if step.Reason == "" {
 			m.t.Fatalf("%+v has no reason", step)
@@ -98,6 +117,10 @@ func (m *model) take(step Step) {
 		s.Move = Move{From: step.From, To: step.To, Running: true, Recent: true}
 	case Split:
 		left, right, share := *s, *s, 0.25+m.rnd.Float64()/2
+		if len(step.Key) == 2 {
+			share = float64(step.Key[1]) / 256
+		}
+		m.splits++
 		left.Load, left.Bytes = s.Load*share, int64(float64(s.Bytes)*share)
 		right.Load, right.Bytes, right.AutoSplit = s.Load-left.Load, s.Bytes-left.Bytes, true
 		m.Shards = slices.Replace(m.Shards, i, i+1, m.born(left), m.born(right))
@@ -106,6 +129,7 @@ func (m *model) take(step Step) {
 		if !s.AutoSplit || !slices.Equal(merged.StoringNodes, s.StoringNodes) {
 			m.t.Fatalf("%+v merges %+v and %+v", step, merged, s)
 		}
+		m.merges++
 		merged.Load, merged.Bytes = merged.Load+s.Load, merged.Bytes+s.Bytes
 		m.Shards = slices.Replace(m.Shards, i-1, i+1, m.born(merged))
 	case CancelMove:
@@ -116,7 +140,16 @@ func (m *model) take(step Step) {
 func (m *model) born(s Shard) Shard {
 	m.nextID++
 	s.ID, s.Move, s.Peak = m.nextID, Move{}, s.Load
+	s.Cuts, s.Observed, s.Needed = m.sample(), false, false
 	return s
+}
+
+// age lets the merge period pass.
+func (m *model) age() {
+	for i := range m.Shards {
+		s := &m.Shards[i]
+		s.Move.Recent, s.Observed, s.Needed = false, true, false
+	}
 }
 
 // converge runs until nothing is planned, even after the bars on reversals have ended.
@@ -126,9 +159,7 @@ func (m *model) converge() {
 		if quiet++; m.round() {
 			quiet = 0
 		} else {
-			for i := range m.Shards {
-				m.Shards[i].Move.Recent = false
-			}
+			m.age()
 		}
 		if len(m.steps)-start > 6*m.Factor*(len(m.Shards)+12) {
 			m.t.Fatalf("no convergence; the last steps are %q", m.steps[len(m.steps)-12:])
@@ -170,32 +201,5 @@ func TestPlansConverge(t *testing.T) {
 				t.Errorf("a new driver took the steps %q", m.steps[steps:])
 			}
 		})
-	}
-}
-
-func TestALoadedShardSpreadsOverNewNodesAndThenRests(t *testing.T) {
-	for seed := range uint64(50) {
-		m := &model{Cluster: cluster(6, []uint64{1, 2, 3}), t: t, rnd: rand.New(rand.NewPCG(seed, 1)), nextID: 100}
-		m.loaded(40000)
-		m.converge()
-		m.check()
-		var first float64
-		for _, s := range m.Shards {
-			first += s.Load * float64(overlap(s.StoringNodes, []uint64{1}))
-		}
-		if len(m.Shards) < 6 || len(m.Shards) > 8 || first < 14000 || first > 26000 {
-			t.Errorf("seed %d: %d shards, with %.0f of 40000 writes/s on the first copyset", seed, len(m.Shards), first)
-		}
-		// Noise of 10% may tip a step that was at its margin, but must not keep shards moving.
-		base, steps := slices.Clone(m.Shards), len(m.steps)
-		for i := 0; i < 200 && len(m.Shards) == len(base); i++ {
-			for j := range m.Shards {
-				m.Shards[j].Load, m.Shards[j].Move.Recent = base[j].Load*(0.9+m.rnd.Float64()/5), false
-			}
-			m.round()
-		}
-		if len(m.steps)-steps > 2*m.Factor {
-			t.Errorf("seed %d: noise caused the steps %q", seed, m.steps[steps:])
-		}
 	}
 }

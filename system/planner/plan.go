@@ -37,6 +37,10 @@ type Plan struct {
 	Steps []Step
 	// Warnings describe the problems that no step solves.
 	Warnings []string
+	// Advice says why some nodes add no capacity, and which change helps.
+	Advice []string
+	// Needed are the IDs of the shards whose first key divides the load between two copysets.
+	Needed []uint64
 	// Hot are the IDs of the loaded shards that no split can help, because of Shard.Hot.
 	Hot []uint64
 	// Copysets are the disjoint groups of nodes that hold the same shards. They are nil without a factor.
@@ -57,6 +61,8 @@ type planning struct {
 	shards []*placed
 	// weight is the total weight of the replicas that each node is to hold.
 	weight map[uint64]float64
+	// load is the total of writes per second.
+	load float64
 	// incoming counts each node's running and planned new replicas.
 	incoming map[uint64]int
 }
@@ -66,6 +72,8 @@ type placed struct {
 	*Shard
 
 	weight float64
+	// offset is the load of the shards before it.
+	offset float64
 	// copyset is the index of its copyset, and target the nodes that are to hold it.
 	copyset int
 	target  []uint64
@@ -73,6 +81,8 @@ type placed struct {
 	reason string
 	// merging says that the shard is a source of the next merge.
 	merging bool
+	// oversized says that only its load keeps the shard from a merge, so a split must first take off a part.
+	oversized bool
 }
 
 // Make returns the next steps. Repairs come first, then alignment with the copysets, then balance, and splits
@@ -87,17 +97,20 @@ func Make(c *Cluster) Plan {
 	p.warnOfLostQuorums()
 	p.weigh()
 	p.cancelStuck()
-	left, right := p.mergeable()
-	if c.Factor != 0 && len(p.usable) > 0 {
+	placing := c.Factor != 0 && len(p.usable) > 0
+	if placing {
 		p.chooseCopysets()
 		p.chooseTargets()
-		if right != nil {
-			p.colocate(left, right)
-		}
+		p.keepBorders()
+	}
+	next := p.mergeable()
+	if placing {
+		p.colocate(next)
 		p.balance()
 		p.moveReplicas()
 	}
-	p.reshard(left, right)
+	p.reshard(next)
+	p.advise()
 	return p.Plan
 }
 
@@ -116,15 +129,22 @@ func (p *planning) warnOfLostQuorums() {
 // weigh gives each shard a weight: the sum of its shares of the load, the data and the number of shards. Load
 // and data that are small against the split thresholds count for little, so that noise moves nothing.
 func (p *planning) weigh() {
-	var load, bytes float64
-	for i := range p.Shards {
-		load, bytes = load+p.Shards[i].Load, bytes+float64(p.Shards[i].Bytes)
-	}
-	load, bytes = max(load, p.SplitLoad, 1), max(bytes, float64(p.SplitBytes), 1)
+	var bytes float64
 	for i := range p.Shards {
 		s := &p.Shards[i]
-		p.shards = append(p.shards, &placed{Shard: s, weight: 2*s.Load/load + float64(s.Bytes)/bytes + 1/float64(len(p.Shards))})
+		p.shards = append(p.shards, &placed{Shard: s, offset: p.load})
+		p.load += s.Load
+		bytes += float64(s.Bytes)
 	}
+	load, bytes := max(p.load, p.SplitLoad, 1), max(bytes, float64(p.SplitBytes), 1)
+	for _, s := range p.shards {
+		s.weight = 2*s.Load/load + float64(s.Bytes)/bytes + 1/float64(len(p.Shards))
+	}
+}
+
+// measuring reports whether the load of a shard that serves is not known yet.
+func (p *planning) measuring() bool {
+	return slices.ContainsFunc(p.shards, func(s *placed) bool { return !s.Measured && s.Leader != 0 })
 }
 
 func (p *planning) cancelStuck() {

@@ -113,8 +113,8 @@ func TestPlans(t *testing.T) {
 		}, []string{"move 2 *>2: the replicas can be spread over more zones$"}},
 		{"a zone repair does not wait", cluster(4, a), func(c *Cluster) { c.zones("aabc"); c.Settled = false }, []string{"move 2 2>4: *more zones$"}},
 		{"too few zones", cluster(3, a), func(c *Cluster) { c.zones("aab") }, []string{"the shards on n1,n2,n3 lose their quorum"}},
-		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the copyset n1,n2,n3$"}},
-		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the copyset n4,n5,n6 carries 100% less*n1,n2,n3$"}},
+		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the group n1,n2,n3$"}},
+		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the group n4,n5,n6 carries 100% less*n1,n2,n3$"}},
 		{"new nodes wait for stable members", cluster(6, a, a), func(c *Cluster) { c.Settled = false }, []string{"move 2*| the members"}},
 		{"a leftover node", cluster(4, a, a), nil, []string{"move 2 1>4: n4 carries 100% less than n1$"}},
 		{"a half-moved shard goes on", cluster(6, a, []uint64{1, 3, 4}), func(c *Cluster) {
@@ -151,10 +151,20 @@ func TestPlans(t *testing.T) {
 		{"no split below the threshold", cluster(6, a), func(c *Cluster) { c.loaded(999) }, nil},
 		{"a split for new nodes", cluster(6, a), func(c *Cluster) { c.loaded(9000) }, []string{"split 2 at m: the shard takes 9000 of 9000*them$"}},
 		{
-			"a split comes after moves", cluster(6, a, a), func(c *Cluster) { c.loaded(4000, 4000); c.Shards[1].Load++ },
+			"a split comes after moves", cluster(6, a, a), func(c *Cluster) { c.loaded(1000, 7000); c.Shards[1].Needed = true },
 			[]string{"move 2", "split 3*| replicas are moving"},
 		},
-		{"enough shards", cluster(6, a, a, a, b, b, b), func(c *Cluster) { c.loaded(4000, 2000, 2000, 4000, 2000, 2000) }, nil},
+		{"one shard per group", cluster(6, a, b), func(c *Cluster) { c.loaded(9000, 7000) }, nil},
+		{"no split for leftover nodes", cluster(5, a), func(c *Cluster) { c.loaded(9000) }, nil},
+		{"a third for three groups", cluster(9, a), func(c *Cluster) {
+			c.loaded(9000)
+			c.Shards[0].Cuts = []Cut{{[]byte("c"), 0.2}, {[]byte("f"), 0.34}, {[]byte("m"), 0.5}}
+		}, []string{"split 2 at f"}},
+		{"a surplus border", cluster(6, a, a, b), func(c *Cluster) { c.loaded(2000, 2000, 4000) }, []string{"merge 3 at b: one group of nodes can carry"}},
+		{"the lighter source moves", cluster(6, a, a, b), func(c *Cluster) { c.loaded(4000, 500, 3500) }, []string{"move 3 2>4: the shard will be merged with shard 4$"}},
+		{"a border that was needed", cluster(6, a, a, b), func(c *Cluster) { c.loaded(2000, 2000, 4000); c.Shards[1].Needed = true }, nil},
+		{"a border for a busy shard", cluster(3, a, a), func(c *Cluster) { c.loaded(2000, 2000); c.Shards[0].PeakBusy = 0.4 }, nil},
+		{"a border for a large shard", cluster(3, a, a), func(c *Cluster) { c.loaded(2000, 2000); c.Shards[0].Bytes = 1 << 19 }, nil},
 		{
 			"busy with idle cores", cluster(3, a), func(c *Cluster) { c.loaded(9000); c.Shards[0].Busy, c.Nodes[0].Cores = 0.8, 8 },
 			[]string{"split 2 at m: the shard is applying commands 80%"},
@@ -170,8 +180,8 @@ func TestPlans(t *testing.T) {
 			[]string{"shard 2 is loaded but is not split: why"},
 		},
 		{"a merge", cluster(3, a, a), func(c *Cluster) { c.loaded(100, 100) }, []string{"merge 3 at b*together$"}},
-		{"a merge first moves", cluster(6, a, b), func(c *Cluster) { c.loaded(100, 100) }, []string{"move 3 5>1: the shard is idle and will be merged with shard 2$"}},
-		{"hysteresis", cluster(3, a, a), func(c *Cluster) { c.loaded(100, 100); c.Shards[0].Peak = 150 }, nil},
+		{"a merge first moves", cluster(6, a, b), func(c *Cluster) { c.loaded(100, 100) }, []string{"move 3 5>1: the shard will be merged with shard 2$"}},
+		{"hysteresis", cluster(6, a, b), func(c *Cluster) { c.loaded(100, 100); c.Shards[0].Peak = 150 }, nil},
 		{"a young shard is not merged", cluster(3, a, a), func(c *Cluster) { c.loaded(0, 0); c.Shards[0].Observed = false }, nil},
 		{"a manual border stays", cluster(3, a, a), func(c *Cluster) { c.loaded(0, 0); c.Shards[1].AutoSplit = false }, nil},
 		{"no merge while a node is down", cluster(4, a, a), func(c *Cluster) { c.loaded(0, 0); c.down(4, true) }, nil},

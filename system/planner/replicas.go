@@ -196,7 +196,7 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 	case p.copysetOf(step.From) == s.copyset || spreads:
 		step.Reason = "the replicas can be spread over more zones"
 	default:
-		step.Reason = "the shard belongs on the copyset " + p.names(p.Copysets[s.copyset])
+		step.Reason = "the shard belongs on the group " + p.names(p.Copysets[s.copyset])
 	}
 	step.Wait = cmp.Or(when(!urgent || p.Resharding, p.unsettled()), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
 		when(s.reverses(step.To) && !spreads, "the step would reverse a recent move"))

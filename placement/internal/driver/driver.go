@@ -99,7 +99,7 @@ func (d *Driver) act(ctx context.Context) {
 	view := d.View(state)
 	plan := planner.Make(view)
 	d.mu.Lock()
-	d.memory.copysets = plan.Copysets
+	d.memory.remember(&plan)
 	d.mu.Unlock()
 	for _, step := range plan.Steps {
 		if step.Wait != "" || !d.leads() || ctx.Err() != nil {

@@ -106,3 +106,17 @@ func TestStalledMovesBackOffLongerEachTime(t *testing.T) {
 		}
 	})
 }
+
+func TestANeededBorderIsRemembered(t *testing.T) {
+	watch(t, func(w *watched) {
+		w.state.Placement.DeadAfter, w.report.Busy = 1e6, 0.5
+		w.want("no need at first", !w.after(time.Second).Shards[0].Needed)
+		w.report.Busy = 0
+		w.memory.remember(&planner.Plan{Needed: []uint64{2}})
+		s := w.after(29 * time.Minute).Shards[0]
+		w.want("the need and the peak after 29 windows", s.Needed && s.PeakBusy == 0.5)
+		w.want("no need after 30 windows", !w.after(time.Minute).Shards[0].Needed)
+		w.term++
+		w.want("a new leader to assume the need", w.after(29 * time.Minute).Shards[0].Needed)
+	})
+}
