@@ -29,22 +29,21 @@ const (
 	scalePatience = 6 * time.Minute
 )
 
-// scaling is a cluster of up to six nodes that an operator changes with the commands of docs/operate/sharding.md.
+// scaling is a cluster that an operator changes with the commands of docs/operate/sharding.md.
 type scaling struct {
 	*cluster
 
 	page *harness.Page
-	// nodes has n1 to n6 by name. The operator's commands go to n3.
+	// nodes has n1 and the following ones by name. The operator's commands go to n3.
 	nodes   map[string]*faults.Node
 	through *clientv3.Client
 	report  faults.Report
 }
 
-// TestScaleOut grows a loaded cluster from three nodes to six, loses one, and shrinks it to three again. The
-// workloads check for a second holder, a falling token, a lost write, a missed event and an early expiry.
-func TestScaleOut(t *testing.T) {
-	t.Parallel()
-	s := &scaling{cluster: layNodes(t, 1, nil, faults.Options{Nodes: 3, Later: 3}), nodes: make(map[string]*faults.Node)}
+// startScaling starts three nodes, and lays out some more that can join.
+func startScaling(t *testing.T, later int) *scaling {
+	t.Helper()
+	s := &scaling{cluster: layNodes(t, 1, nil, faults.Options{Nodes: 3, Later: later}), nodes: make(map[string]*faults.Node)}
 	for _, n := range slices.Concat(s.Nodes, s.Later) {
 		s.nodes[n.Name] = n
 	}
@@ -52,6 +51,14 @@ func TestScaleOut(t *testing.T) {
 	s.through, s.page = s.clients[2], harness.OpenPage(t, "operate/sharding.md")
 	s.page.Only(func(block string) bool { return strings.HasPrefix(block, "scale-") })
 	s.page.Env = append(s.page.Env, "ETCDCTL_ENDPOINTS="+s.nodes["n3"].Client, "ETCDCTL_COMMAND_TIMEOUT=60s")
+	return s
+}
+
+// TestScaleOut grows a loaded cluster from three nodes to six, loses one, and shrinks it to three again. The
+// workloads check for a second holder, a falling token, a lost write, a missed event and an early expiry.
+func TestScaleOut(t *testing.T) {
+	t.Parallel()
+	s := startScaling(t, 3)
 	finish := s.startLoad()
 
 	s.phase("grow", func() {
@@ -61,7 +68,7 @@ func TestScaleOut(t *testing.T) {
 			s.add(s.nodes[name])
 		}
 		s.retry("the plan gives a reason", func() error {
-			return s.prints("scale-plan", `\n\d+ +(split|move).* +the (shard takes|copyset) `)
+			return s.prints("scale-plan", `\n\d+ +(split|move).* +the (shard takes|group) `)
 		})
 		s.awaitRest(5*scaleWindow, "n1", "n2", "n3", "n4", "n5", "n6")
 		s.retry("the status shows two copysets", func() error {
