@@ -215,7 +215,7 @@ paths:
   /api/v1/placement:
     get:
       operationId: getPlacement
-      summary: Get the placement settings, the state of the nodes and the driver's plan.
+      summary: Get the placement settings, the state of the nodes and the plan.
       responses:
         '200':
           description: The status.
@@ -568,7 +568,7 @@ components:
         replicas: {type: array, items: {$ref: '#/components/schemas/Replica'}}
         keys: {type: integer, format: int64}
         bytes: {type: integer, format: int64, description: 'The logical size of keys, retained history and leases.'}
-        writes_per_second: {type: number, format: double, description: Puts and deletes from the clients of all nodes.}
+        writes_per_second: {type: number, format: double, description: 'Puts, deletes and ends of leases with keys, from the clients of all nodes. Lease grants and renewals do not count.'}
         reads_per_second: {type: number, format: double, description: Range reads that this node served or applied.}
         requests_per_second: {type: number, format: double, description: The sum of writes and reads.}
     Replica:
@@ -734,8 +734,8 @@ components:
         replication_factor: {type: integer, format: int32, description: 0 means that every node holds every shard.}
         system_voters: {type: integer, format: int32, description: The most members that vote in the system shard. 0 means that every member does.}
         preferred_leaders: {type: string, description: 'The zones and nodes that should lead all shards, best first, such as `node=n1,zone=east`. Empty means no preference.'}
-        paused: {type: boolean, description: 'The driver starts no move, split or merge.'}
-        auto_shard: {type: boolean, description: The driver splits and merges shards.}
+        paused: {type: boolean, description: 'Placement starts no move, split or merge.'}
+        auto_shard: {type: boolean, description: Placement splits and merges shards.}
         dead_after_seconds: {type: integer, format: int64, description: The silence after which a node's replicas are replaced.}
         window_seconds: {type: integer, format: int64, description: The period over which load is averaged.}
         split_writes_per_second: {type: integer, format: int64, description: The load from which a shard is split to use more nodes.}
@@ -745,7 +745,7 @@ components:
       properties:
         settings: {$ref: '#/components/schemas/PlacementSettings'}
         driver: {type: string, description: The node whose view this is.}
-        stale: {type: boolean, description: 'The responding node could not reach the driver, and gives its own view.'}
+        stale: {type: boolean, description: 'The responding node could not reach the node that runs placement, and gives its own view.'}
         nodes: {type: array, items: {$ref: '#/components/schemas/PlacementNode'}}
         shards: {type: integer, format: int32, description: The number of active shards.}
         under_replicated: {type: array, items: {type: integer, format: int64}, description: Shards with too few replicas on nodes that are up.}
@@ -763,7 +763,7 @@ components:
         state: {type: string, description: 'One of up, down and dead.'}
         role: {type: string, description: 'One of voter, learner, draining and leaving.'}
         standby: {type: boolean, description: The node has no vote in the system shard. Omitted if false.}
-        copyset: {type: integer, format: int32, description: Nodes with the same number hold the same shards.}
+        copyset: {type: integer, format: int32, description: The node's group. Nodes with the same number hold the same shards.}
         replicas: {type: integer, format: int32}
         leaders: {type: integer, format: int32}
         bytes: {type: integer, format: int64}
@@ -778,7 +778,7 @@ components:
         key: {type: string, description: The key of a planned split or merge. Omitted if it is not valid UTF-8.}
         key_base64: {type: string, contentEncoding: base64}
         reason: {type: string}
-        wait: {type: string, description: What the step waits for. Omitted if the driver takes it now.}
+        wait: {type: string, description: What the step waits for. Omitted if placement takes it now.}
     HotSpot:
       type: object
       description: A lock or key that takes so much of a loaded shard's writes that no split can help.

@@ -16,7 +16,7 @@ func (p *placer) section() {
 
 func (p *placer) showSettings(status *placementStatus) {
 	s := status.GetSettings()
-	factor, auto, driver := "every node", "off", "running on "+status.GetDriver()
+	factor, auto, state := "every node", "off", "running on "+status.GetDriver()
 	if s.GetReplicationFactor() != 0 {
 		factor = fmt.Sprint(s.GetReplicationFactor())
 	}
@@ -24,11 +24,11 @@ func (p *placer) showSettings(status *placementStatus) {
 		auto = "on"
 	}
 	if s.GetPaused() {
-		driver = "paused"
+		state = "paused"
 	} else if status.GetStale() {
-		driver = "unreachable"
+		state = "unreachable"
 	}
-	p.out.row("Driver:", driver)
+	p.out.row("Placement:", state)
 	p.out.row("Replication factor:", factor)
 	if s.GetSystemVoters() != 0 {
 		p.out.row("System voters:", s.GetSystemVoters())
@@ -42,17 +42,17 @@ func (p *placer) showSettings(status *placementStatus) {
 }
 
 func (p *placer) showNodes(status *placementStatus) {
-	p.out.columns("NODE", "ZONE", "STATE", "ROLE", "COPYSET", "REPLICAS", "LEADERS", "BYTES", "WRITES/S")
+	p.out.columns("NODE", "ZONE", "STATE", "ROLE", "GROUP", "REPLICAS", "LEADERS", "BYTES", "WRITES/S")
 	for _, n := range status.GetNodes() {
-		var copyset string
+		var group string
 		if n.GetCopyset() != 0 {
-			copyset = fmt.Sprint(n.GetCopyset())
+			group = fmt.Sprint(n.GetCopyset())
 		}
 		role := n.GetRole()
 		if role == "voter" && n.GetStandby() {
 			role = "standby"
 		}
-		p.out.row(n.GetName(), n.GetZone(), n.GetState(), role, copyset, n.GetReplicas(), n.GetLeaders(),
+		p.out.row(n.GetName(), n.GetZone(), n.GetState(), role, group, n.GetReplicas(), n.GetLeaders(),
 			byteSize(n.GetBytes()), fmt.Sprintf("%.1f", n.GetWritesPerSecond()))
 	}
 }

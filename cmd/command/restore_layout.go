@@ -68,7 +68,7 @@ func (p *printer) layout(splits [][]byte, s backup.Placement) {
 	p.row("Dead after:", time.Duration(d.DeadAfter)*time.Second)
 	p.row("Window:", time.Duration(d.Window)*time.Second)
 	if s.Paused {
-		p.row("Placement driver:", "paused")
+		p.row("Placement:", "paused")
 	}
 }
 

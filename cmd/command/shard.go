@@ -42,6 +42,12 @@ type sharder struct {
 
 type progressStream = grpc.ServerStreamingClient[latchkeyv1.ReshardProgress]
 
+const listHelp = `
+
+WRITES/S counts the puts and deletes of the last ten seconds, from the clients of
+all nodes, and each end of a lease that has keys. A lock's acquire and release are
+one write each. Reads, lease grants, renewals and failed comparisons do not count.`
+
 const reshardHelp = `
 
 The command shows progress on standard error, and lists the shards when the new
@@ -58,8 +64,8 @@ const moveHelp = `
 
 FROM and TO are names or hexadecimal member IDs. The cluster must have a
 replication factor. The command lists the shards when the move has finished, and
-the move continues if the command is interrupted. For the next 30 windows, the
-placement driver moves the shard only for a repair.`
+the move continues if the command is interrupted. For the next 30 windows,
+placement moves the shard only for a repair.`
 
 func shardCommand(s Streams) *cobra.Command {
 	s = s.synchronized()
@@ -85,6 +91,7 @@ func shardCommand(s Streams) *cobra.Command {
 		Use: "move SHARD FROM TO", Short: "Move a shard's replica from one node to another",
 		Args: cobra.MatchAll(arguments(3, 3), sh.parseMove), RunE: sh.connected(s, sh.move), ValidArgsFunction: cobra.NoFileCompletions,
 	}
+	list.Long = list.Short + "." + listHelp
 	split.Long, merge.Long, move.Long = split.Short+"."+reshardHelp, merge.Short+"."+mergeHelp+reshardHelp, move.Short+"."+moveHelp
 	return group(shard, list, split, merge, move)
 }
@@ -297,14 +304,14 @@ func (sh *sharder) print(list *latchkeyv1.ListShardsResponse) error {
 		sh.out.encode(admin.ListOf(list))
 		return sh.out.flush()
 	}
-	sh.out.columns("SHARD", "START", "END", "LEADER", "REPLICAS", "KEYS", "BYTES", "REQUESTS/S")
+	sh.out.columns("SHARD", "START", "END", "LEADER", "REPLICAS", "KEYS", "BYTES", "WRITES/S")
 	for _, s := range list.GetShards() {
 		var replicas []string
 		for _, r := range s.GetReplicas() {
 			replicas = append(replicas, replicaName(r))
 		}
 		sh.out.row(s.GetId(), sh.bound(s.GetStart()), sh.bound(s.GetEnd()), replicaName(s.GetLeader()), strings.Join(replicas, ","),
-			s.GetKeys(), byteSize(s.GetBytes()), fmt.Sprintf("%.1f", s.GetRequestsPerSecond()))
+			s.GetKeys(), byteSize(s.GetBytes()), fmt.Sprintf("%.1f", s.GetWritesPerSecond()))
 	}
 	err := sh.out.flush()
 	if list.GetReshard() != nil {

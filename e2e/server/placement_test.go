@@ -56,7 +56,7 @@ func TestImpossiblePlacementRequestsChangeNothing(t *testing.T) {
 	a.run(2, "whole seconds", "placement", "set", "--window", "500ms")
 	a.run(2, "such as 256MiB", "placement", "set", "--split-size", "big")
 	a.run(2, "invalid shard", "move", "x", "a", "b")
-	a.run(0, `^Driver: +running on default\nReplication factor: +1\nAutomatic sharding: +off \(split at 500 writes/s or 256 MiB\)\n`+
+	a.run(0, `^Placement: +running on default\nReplication factor: +1\nAutomatic sharding: +off \(split at 500 writes/s or 256 MiB\)\n`+
 		`Dead after: +5m0s\nWindow: +1m0s\n(?s:.*)\n\nNODE .*\ndefault +- +\w+ +voter +1 +1 `, "placement", "status")
 	a.run(0, `^No steps are planned.\n$`, "placement", "plan")
 	a.run(0, `default +- +\w+ +voter`, "placement", "undrain", "default")

@@ -234,7 +234,7 @@ func TestShardCallsNeedRoot(t *testing.T) {
 	a.run(1, "user name is empty; pass --user", "list")
 	a.run(1, "permission denied; .* root role", "list", "--user", "app:secret")
 	a.run(0, `"start":"m"`, "split", "m", "--json", "--user", "root:secret")
-	a.run(0, `Driver: +paused`, "placement", "pause", "--user", "root:secret")
+	a.run(0, `Placement: +paused`, "placement", "pause", "--user", "root:secret")
 
 	var got []string
 	for _, r := range records(t, a.Process, "audit") {
@@ -267,7 +267,7 @@ func TestShardingGuide(t *testing.T) {
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
 	for _, step := range []struct{ block, pattern string }{
 		{"split", `\n4 +"/jobs/" +"/users/" `},
-		{"list", `^SHARD +START +END +LEADER +REPLICAS +KEYS +BYTES +REQUESTS/S\n3 .*\n4 .*\n5 .*\n$`},
+		{"list", `^SHARD +START +END +LEADER +REPLICAS +KEYS +BYTES +WRITES/S\n3 .*\n4 .*\n5 .*\n$`},
 		{"merge", `\n6 +"/jobs/" +- `},
 		{"http", `(?s)"start":"/config/".*\n.*"start":"/config/".*\n.*"start":"","end":"/jobs/"`},
 		{"http-placement", `(?s)"auto_shard":true.*\n.*"nodes":\[.*"name":"default"`},

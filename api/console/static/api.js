@@ -36,7 +36,7 @@ import { currentLogin, sessionEvents } from "./session.js";
  * @property {Replica[] | null} replicas
  * @property {number} keys
  * @property {number} bytes
- * @property {number} requests_per_second
+ * @property {number} writes_per_second
  */
 /** @typedef {{sources: number[], targets: number[], copied_bytes: number, total_bytes: number, throttled: boolean}} Reshard */
 /** @typedef {{shards: Shard[], reshard?: Reshard, stale?: boolean}} Shards */

@@ -80,15 +80,15 @@ function replicaName(replica) {
  */
 function keyspace(shards, reshard) {
   const largest = Math.max(1, ...shards.map((shard) => shard.bytes));
-  const busiest = Math.max(minFullScale, ...shards.map((shard) => shard.requests_per_second));
+  const busiest = Math.max(minFullScale, ...shards.map((shard) => shard.writes_per_second));
   return h("ol", { class: "keyspace", "aria-label": "Keyspace" }, ...shards.map((shard) =>
     h("li", {
       "data-key": shard.id,
       class: reshard?.sources.includes(shard.id) && "moving",
-      style: `flex-grow: ${1 + (100 * shard.bytes) / largest}; --load: ${Math.round((100 * shard.requests_per_second) / busiest) / 100}`,
+      style: `flex-grow: ${1 + (100 * shard.bytes) / largest}; --load: ${Math.round((100 * shard.writes_per_second) / busiest) / 100}`,
     },
     h("span", { class: "mono" }, boundary(shard.start, shard.start_base64, "start")),
-    h("strong", {}, `${number(Math.round(shard.requests_per_second))} req/s`),
+    h("strong", {}, `${number(Math.round(shard.writes_per_second))} writes/s`),
     h("span", {}, `Shard ${shard.id} · `, shard.leader ? userText(replicaName(shard.leader)) : "no leader"))));
 }
 
@@ -99,7 +99,7 @@ function keyspace(shards, reshard) {
 function shardsTable(shards) {
   const columns = [
     { title: "Shard" }, { title: "From", class: "mono" }, { title: "Up to", class: "mono" }, { title: "Leader" }, { title: "Replicas" },
-    { title: "Keys", class: "number" }, { title: "Size", class: "number" }, { title: "Requests/s", class: "number" },
+    { title: "Keys", class: "number" }, { title: "Size", class: "number" }, { title: "Writes/s", class: "number" },
   ];
   return h("div", { class: "stacked", "data-key": "table" }, table("Shards", columns, shards.map((shard) => ({
     key: String(shard.id),
@@ -111,7 +111,7 @@ function shardsTable(shards) {
       userText((shard.replicas ?? []).map(replicaName).join(", ")),
       number(shard.keys),
       bytes(shard.bytes),
-      number(shard.requests_per_second),
+      number(shard.writes_per_second),
     ],
   }))));
 }

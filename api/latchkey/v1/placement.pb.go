@@ -856,18 +856,18 @@ func (x *DrainRequest) GetCancel() bool {
 	return false
 }
 
-// PlacementSettings are the cluster's settings for the placement driver.
+// PlacementSettings are the cluster's settings for placement.
 type PlacementSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of replicas of each data shard. 0 means that every node holds every shard.
 	ReplicationFactor int32 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
-	// The driver starts no move, split or merge.
+	// Placement starts no move, split or merge.
 	Paused bool `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
-	// The driver splits and merges shards.
+	// Placement splits and merges shards.
 	AutoShard bool `protobuf:"varint,3,opt,name=auto_shard,json=autoShard,proto3" json:"auto_shard,omitempty"`
 	// How long a node is silent before its replicas are replaced.
 	DeadAfterSeconds int64 `protobuf:"varint,4,opt,name=dead_after_seconds,json=deadAfterSeconds,proto3" json:"dead_after_seconds,omitempty"`
-	// The period over which load is averaged. The driver's other delays are multiples of it.
+	// The period over which load is averaged. Placement's other delays are multiples of it.
 	WindowSeconds int64 `protobuf:"varint,5,opt,name=window_seconds,json=windowSeconds,proto3" json:"window_seconds,omitempty"`
 	// The load below which a shard is not split to use more nodes.
 	SplitWritesPerSecond int64 `protobuf:"varint,6,opt,name=split_writes_per_second,json=splitWritesPerSecond,proto3" json:"split_writes_per_second,omitempty"`
@@ -974,14 +974,14 @@ func (x *PlacementSettings) GetPreferredLeaders() string {
 	return ""
 }
 
-// PlacementStatus is the placement driver's view of the cluster. Nodes appear by name, or by hexadecimal
+// PlacementStatus is placement's view of the cluster. Nodes appear by name, or by hexadecimal
 // member ID if they have never started.
 type PlacementStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Settings *PlacementSettings     `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
-	// The node whose view this is. Unless stale is set, it runs the driver.
+	// The node whose view this is. Unless stale is set, it runs placement.
 	Driver string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
-	// The responding node could not reach the driver, and gives its own view.
+	// The responding node could not reach the node that runs placement, and gives its own view.
 	Stale bool             `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
 	Nodes []*PlacementNode `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The number of active shards.
@@ -1108,7 +1108,7 @@ func (x *PlacementStatus) GetAdvice() []string {
 	return nil
 }
 
-// PlacementNode is a member as the placement driver sees it.
+// PlacementNode is a member as placement sees it.
 type PlacementNode struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
@@ -1118,7 +1118,7 @@ type PlacementNode struct {
 	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// "voter", "learner", "draining" or "leaving".
 	Role string `protobuf:"bytes,5,opt,name=role,proto3" json:"role,omitempty"`
-	// Nodes with the same number, counted from 1, hold the same shards. 0 stands for none.
+	// The node's group. Nodes with the same number, counted from 1, hold the same shards. 0 stands for none.
 	Copyset int32 `protobuf:"varint,6,opt,name=copyset,proto3" json:"copyset,omitempty"`
 	// The data shards that it has a replica of, and that it leads.
 	Replicas int32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
@@ -1251,7 +1251,7 @@ type PlacementStep struct {
 	// The key of a planned split or merge.
 	Key    []byte `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
-	// What the step waits for. It is empty if the driver takes the step now.
+	// What the step waits for. It is empty if placement takes the step now.
 	Wait          string `protobuf:"bytes,7,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -32,7 +32,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Placement lists, splits, merges and moves the data shards, and configures the placement driver. If
+// Placement lists, splits, merges and moves the data shards, and configures placement. If
 // authentication is enabled, every call requires the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
@@ -60,12 +60,12 @@ type PlacementClient interface {
 	// started, and ends when it has finished. NotFound, InvalidArgument and FailedPrecondition mean that
 	// nothing was changed, and Aborted that the move was cancelled.
 	MoveReplica(ctx context.Context, in *MoveReplicaRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[MoveProgress], error)
-	// GetPlacement returns the settings, the state of the nodes and the placement driver's plan.
+	// GetPlacement returns the settings, the state of the nodes and the plan.
 	GetPlacement(ctx context.Context, in *GetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
 	// SetPlacement changes the settings that the request has. InvalidArgument and FailedPrecondition mean
 	// that nothing was changed.
 	SetPlacement(ctx context.Context, in *SetPlacementRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
-	// Drain has the placement driver move all replicas away from a node, or cancels that. It does not
+	// Drain has placement move all replicas away from a node, or cancels that. It does not
 	// wait. NotFound, InvalidArgument and FailedPrecondition mean that nothing was changed.
 	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*PlacementStatus, error)
 }
@@ -179,7 +179,7 @@ func (c *placementClient) Drain(ctx context.Context, in *DrainRequest, opts ...g
 // All implementations must embed UnimplementedPlacementServer
 // for forward compatibility.
 //
-// Placement lists, splits, merges and moves the data shards, and configures the placement driver. If
+// Placement lists, splits, merges and moves the data shards, and configures placement. If
 // authentication is enabled, every call requires the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
@@ -207,12 +207,12 @@ type PlacementServer interface {
 	// started, and ends when it has finished. NotFound, InvalidArgument and FailedPrecondition mean that
 	// nothing was changed, and Aborted that the move was cancelled.
 	MoveReplica(*MoveReplicaRequest, grpc.ServerStreamingServer[MoveProgress]) error
-	// GetPlacement returns the settings, the state of the nodes and the placement driver's plan.
+	// GetPlacement returns the settings, the state of the nodes and the plan.
 	GetPlacement(context.Context, *GetPlacementRequest) (*PlacementStatus, error)
 	// SetPlacement changes the settings that the request has. InvalidArgument and FailedPrecondition mean
 	// that nothing was changed.
 	SetPlacement(context.Context, *SetPlacementRequest) (*PlacementStatus, error)
-	// Drain has the placement driver move all replicas away from a node, or cancels that. It does not
+	// Drain has placement move all replicas away from a node, or cancels that. It does not
 	// wait. NotFound, InvalidArgument and FailedPrecondition mean that nothing was changed.
 	Drain(context.Context, *DrainRequest) (*PlacementStatus, error)
 	mustEmbedUnimplementedPlacementServer()
