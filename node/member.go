@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
@@ -52,7 +53,7 @@ func (n *Node) newMember(o *Options) (err error) {
 		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
 		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), CrossShardWrites: c.WritesOverShards,
-		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, PreferredLeaders: c.PreferredLeaders,
+		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, CPU: cpu.Read, PreferredLeaders: c.PreferredLeaders,
 		Backups: n.backups.store, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		Requests:   keyspace.Limits{MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, QuotaBytes: c.QuotaBytes},
 		Compaction: member.Compaction{NearQuota: c.CompactNearQuota, Period: c.CompactionPeriod, Revisions: c.CompactionRevisions},

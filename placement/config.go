@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -28,6 +29,8 @@ type Config struct {
 	DiskStuck func() bool
 	// Space returns the level of the free disk space.
 	Space func() diskspace.Level
+	// CPU is reports.Config.CPU.
+	CPU func() cpu.Reading
 	// SystemHostID and DataHostID return the NodeHostIDs of a node's Raft hosts.
 	SystemHostID, DataHostID func(node uint64) string
 	// Observer, if not nil, observes the data replicas.

@@ -16,7 +16,7 @@ import (
 func (s *Service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
 		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
-		Condition: s.condition, Changed: s.changed,
+		Condition: s.condition, CPU: s.c.CPU, Changed: s.changed,
 		Send: func(ctx context.Context, node uint64, report []byte) error {
 			return remote.SendReport(ctx, s.node.Network, node, report)
 		},

@@ -94,6 +94,8 @@ type call struct {
 	// settled receives the outcome. It is called once and must not block. The replica's leadMu and machineMu may be held,
 	// but not its mu.
 	settled func(Outcome)
+	// queued is when the leader queued the command. It is zero unless Waits counts it.
+	queued time.Time
 	// deferredUntil is when a deferred call stops waiting to share an entry. It is zero for other calls.
 	deferredUntil time.Time
 	// abandoned is set when the caller stops waiting. The command is then dropped unless it has been proposed.

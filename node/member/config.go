@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/backup/store"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
@@ -46,6 +47,8 @@ type Config struct {
 	CheckSpace func(bytes uint64) error
 	// Space returns the level of the free disk space.
 	Space func() diskspace.Level
+	// CPU is reports.Config.CPU, and may be nil.
+	CPU func() cpu.Reading
 	// Vitals is placement.Config.Vitals.
 	Vitals func(context.Context) vitals.Report
 	// Defragment is router.Config.Compactor.

@@ -10,7 +10,7 @@ import (
 
 func (m *Member) newPlacement() *placement.Service {
 	return placement.NewService(placement.Config{
-		Self: m.Roster.self, Roster: m.Roster, Board: &m.Board, LogWrites: &m.logWrites, DiskStuck: m.diskStuck, Vitals: m.c.Vitals,
+		Self: m.Roster.self, Roster: m.Roster, Board: &m.Board, LogWrites: &m.logWrites, DiskStuck: m.diskStuck, Vitals: m.c.Vitals, CPU: m.c.CPU,
 		SystemHostID: func(node uint64) string { return HostID(systemHost, node) },
 		DataHostID:   func(node uint64) string { return HostID(dataHost, node) },
 		Observer:     m.c.Observer, Heartbeat: m.c.Heartbeat, Election: m.c.Election, Timeout: m.c.Timeout,

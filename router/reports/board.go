@@ -44,10 +44,14 @@ type Shard struct {
 	Writes, Reads float64
 	// Busy is the fraction of that time which the leader spent applying commands.
 	Busy float64
+	// Latency is the mean of raft.Waits in that time. It is 0 if it is unknown or there were no writes.
+	Latency time.Duration
 	// Followers are the other replicas in the shard's record, ordered by node.
 	Followers []Follower
 	// Advice is zero unless the leader samples requests and has a result.
 	Advice Advice
+	// Sampled says that the leader samples requests.
+	Sampled bool
 }
 
 // Follower is a replica as its leader sees it.
@@ -93,6 +97,7 @@ type Board struct {
 type sender struct {
 	at        time.Time
 	cores     int
+	cpu       CPU
 	condition Condition
 }
 
@@ -144,7 +149,7 @@ func (b *Board) post(r *Report) {
 		b.shards, b.nodes = make(map[uint64]Shard), make(map[uint64]sender)
 	}
 	now := time.Now()
-	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), condition: conditionOf(r)}
+	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), cpu: CPU{r.GetCpuUsed(), r.GetCpuLimit()}, condition: conditionOf(r)}
 	b.shortage.Store(b.anyShortLocked())
 	led := make(map[uint64]bool, len(r.GetShards()))
 	for _, s := range r.GetShards() {
@@ -166,7 +171,8 @@ func shardOf(node uint64, r *ShardReport, at time.Time) Shard {
 	s := Shard{
 		ID: r.GetId(), Node: node, Term: r.GetTerm(), Applied: r.GetApplied(), At: at, Rev: r.GetRevision(), Compacted: r.GetCompacted(),
 		Bytes: r.GetBytes(), Keys: r.GetKeys(), Leases: r.GetLeases(), Writes: r.GetWritesPerSecond(), Reads: r.GetReadsPerSecond(),
-		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(), Advice: adviceOf(r.GetAdvice()),
+		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(), Latency: time.Duration(r.GetWriteLatency()),
+		Advice: adviceOf(r.GetAdvice()), Sampled: r.GetAdvice() != nil,
 	}
 	for _, f := range r.GetFollowers() {
 		s.Followers = append(s.Followers, Follower{Node: f.GetNode(), Match: f.GetMatch(), Responsive: f.GetResponsive()})

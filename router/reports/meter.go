@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -15,15 +16,19 @@ type reading struct {
 	at            time.Time
 	writes, reads int64
 	applying      time.Duration
+	waits         raft.Waits
 }
 
 func readingOf(d *shard.Data) reading {
 	stats := d.Store().Stats()
-	return reading{at: time.Now(), writes: stats.Writes(), reads: stats.Ranges, applying: d.ApplyTime()}
+	return reading{at: time.Now(), writes: stats.Writes(), reads: stats.Ranges, applying: d.ApplyTime(), waits: d.Replica().Waits()}
 }
 
-// rates are operations per second, and the fraction of the time spent applying commands.
-type rates struct{ writes, reads, busy float64 }
+// rates are operations per second, the fraction of the time spent applying commands, and the mean latency of writes.
+type rates struct {
+	writes, reads, busy float64
+	latency             time.Duration
+}
 
 // meter keeps the readings of the last rateWindow.
 type meter struct {
@@ -59,6 +64,6 @@ func (m *meter) rates(shardID uint64, now reading) rates {
 	seconds := max(now.at.Sub(first.at), Interval).Seconds()
 	return rates{
 		writes: float64(max(now.writes-first.writes, 0)) / seconds, reads: float64(max(now.reads-first.reads, 0)) / seconds,
-		busy: max(now.applying-first.applying, 0).Seconds() / seconds,
+		busy: max(now.applying-first.applying, 0).Seconds() / seconds, latency: now.waits.MeanSince(first.waits),
 	}
 }

@@ -44,7 +44,10 @@ type Report struct {
 	// Whether the node needs the other members' fsync latencies.
 	ComparesDisks bool `protobuf:"varint,10,opt,name=compares_disks,json=comparesDisks,proto3" json:"compares_disks,omitempty"`
 	// Identifies one uninterrupted period in which the node is fit to lead; 0 if it is unfit.
-	Epoch         int64 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch int64 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The cores that the process has used lately, and those that it may use. cpu_limit is 0 if both are unknown.
+	CpuUsed       float64 `protobuf:"fixed64,12,opt,name=cpu_used,json=cpuUsed,proto3" json:"cpu_used,omitempty"`
+	CpuLimit      float64 `protobuf:"fixed64,13,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -156,6 +159,20 @@ func (x *Report) GetEpoch() int64 {
 	return 0
 }
 
+func (x *Report) GetCpuUsed() float64 {
+	if x != nil {
+		return x.CpuUsed
+	}
+	return 0
+}
+
+func (x *Report) GetCpuLimit() float64 {
+	if x != nil {
+		return x.CpuLimit
+	}
+	return 0
+}
+
 // ShardReport describes a shard as its leader sees it.
 type ShardReport struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -173,8 +190,10 @@ type ShardReport struct {
 	Followers       []*FollowerReport      `protobuf:"bytes,12,rep,name=followers,proto3" json:"followers,omitempty"`
 	Advice          *AdviceReport          `protobuf:"bytes,13,opt,name=advice,proto3" json:"advice,omitempty"`
 	LiveBytes       int64                  `protobuf:"varint,14,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The mean latency of recent writes in nanoseconds, or 0 if it is unknown.
+	WriteLatency  int64 `protobuf:"varint,15,opt,name=write_latency,json=writeLatency,proto3" json:"write_latency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardReport) Reset() {
@@ -301,6 +320,13 @@ func (x *ShardReport) GetAdvice() *AdviceReport {
 func (x *ShardReport) GetLiveBytes() int64 {
 	if x != nil {
 		return x.LiveBytes
+	}
+	return 0
+}
+
+func (x *ShardReport) GetWriteLatency() int64 {
+	if x != nil {
+		return x.WriteLatency
 	}
 	return 0
 }
@@ -516,7 +542,7 @@ var File_router_reports_report_proto protoreflect.FileDescriptor
 
 const file_router_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\xe3\x02\n" +
+	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\x9b\x03\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
@@ -530,7 +556,9 @@ const file_router_reports_report_proto_rawDesc = "" +
 	"\tslow_disk\x18\t \x01(\bR\bslowDisk\x12%\n" +
 	"\x0ecompares_disks\x18\n" +
 	" \x01(\bR\rcomparesDisks\x12\x14\n" +
-	"\x05epoch\x18\v \x01(\x03R\x05epoch\"\xda\x03\n" +
+	"\x05epoch\x18\v \x01(\x03R\x05epoch\x12\x19\n" +
+	"\bcpu_used\x18\f \x01(\x01R\acpuUsed\x12\x1b\n" +
+	"\tcpu_limit\x18\r \x01(\x01R\bcpuLimit\"\xff\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -547,7 +575,8 @@ const file_router_reports_report_proto_rawDesc = "" +
 	"\tfollowers\x18\f \x03(\v2).latchkey.internal.reports.FollowerReportR\tfollowers\x12?\n" +
 	"\x06advice\x18\r \x01(\v2'.latchkey.internal.reports.AdviceReportR\x06advice\x12\x1d\n" +
 	"\n" +
-	"live_bytes\x18\x0e \x01(\x03R\tliveBytes\"Z\n" +
+	"live_bytes\x18\x0e \x01(\x03R\tliveBytes\x12#\n" +
+	"\rwrite_latency\x18\x0f \x01(\x03R\fwriteLatency\"Z\n" +
 	"\x0eFollowerReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x14\n" +
 	"\x05match\x18\x02 \x01(\x04R\x05match\x12\x1e\n" +

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -26,6 +27,8 @@ type Config struct {
 	Replicas func() map[uint64]*shard.Data
 	// Condition, if not nil, describes the node.
 	Condition func() Condition
+	// CPU, if not nil, is cpu.Read.
+	CPU func() cpu.Reading
 	// Changed, if not nil, requests a report before the next interval.
 	Changed <-chan struct{}
 	// Send passes an encoded report to Board.Receive on another node.
@@ -39,6 +42,8 @@ type Config struct {
 type Reporter struct {
 	c     Config
 	meter meter
+	// cpu belongs to the goroutine that reports.
+	cpu cpuMeter
 	// sending holds the nodes with a report in flight, so that a slow node delays no other and builds no queue.
 	sending sync.Map
 	life    *lifetime.Lifetime
@@ -120,6 +125,10 @@ func (r *Reporter) collect(state *system.State) *Report {
 	if r.c.Condition != nil {
 		r.c.Condition().addTo(report)
 	}
+	if r.c.CPU != nil {
+		use := r.cpu.add(r.c.CPU())
+		report.CpuUsed, report.CpuLimit = use.Used, use.Limit
+	}
 	room := adviceRoom{basic: maxAdviceBytes, cuts: maxAdviceBytes}
 	for _, id := range slices.Sorted(maps.Keys(led)) {
 		s := describe(led[id], state.Shards[id], r.meter.rates(id, readingOf(led[id])))
@@ -142,6 +151,7 @@ func describe(d *shard.Data, record system.ShardRecord, load rates) *ShardReport
 		Id: record.ID, Term: replica.Serving(), Applied: replica.Applied(), Revision: store.Rev(), Compacted: store.Compacted(),
 		Bytes: store.Size() + d.LeaseSize(), Keys: store.Stats().Keys, Leases: int64(d.LeaseTable().Len()),
 		LiveBytes: view.LiveSize() + d.LeaseSize(), WritesPerSecond: load.writes, ReadsPerSecond: load.reads, Busy: load.busy,
+		WriteLatency: int64(load.latency),
 	}
 	for replicaID, node := range record.Replicas {
 		if replicaID != replica.ReplicaID() {

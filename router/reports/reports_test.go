@@ -7,6 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/cpu"
+	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -79,13 +82,19 @@ func TestHealthy(t *testing.T) {
 func TestRatesCoverTheLastTenSeconds(t *testing.T) {
 	var m meter
 	at := func(second int) reading { // writes stop after 20 seconds
-		return reading{time.Unix(int64(second), 0), 100 * int64(min(second, 20)), 3 * int64(second), time.Duration(second) * time.Second / 2}
+		writes := 100 * int64(min(second, 20))
+		waits := raft.Waits{Commands: writes, Total: time.Hour + time.Duration(writes)*time.Millisecond}
+		return reading{time.Unix(int64(second), 0), writes, 3 * int64(second), time.Duration(second) * time.Second / 2, waits}
 	}
 	for second := range 25 {
 		m.add(map[uint64]reading{2: at(second)})
 	}
-	if got, want := m.rates(2, at(25)), (rates{writes: 50, reads: 3, busy: 0.5}); got != want {
+	if got, want := m.rates(2, at(25)), (rates{writes: 50, reads: 3, busy: 0.5, latency: time.Millisecond}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+	m.add(map[uint64]reading{2: at(30)})
+	if got := m.rates(2, at(30)); got.latency != 0 {
+		t.Errorf("an idle shard has a latency of %v", got.latency)
 	}
 	m.add(map[uint64]reading{3: {at: time.Unix(31, 0)}})
 	if got := m.rates(3, reading{at: time.Unix(31, 1000), writes: 2}); got.writes != 2 {
@@ -94,4 +103,35 @@ func TestRatesCoverTheLastTenSeconds(t *testing.T) {
 	if _, kept := m.readings[2]; kept {
 		t.Error("the readings of a retired shard are kept")
 	}
+}
+
+func TestCPUCoversTheLastTenSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Board
+		process := cpu.Reading{Used: time.Hour, Cores: 0.5}
+		r := Start(Config{
+			Self: 1, Board: &b, State: func() *system.State { return new(system.State) },
+			Replicas: func() map[uint64]*shard.Data { return nil },
+			CPU: func() cpu.Reading {
+				process.Used += Interval / 4
+				return process
+			},
+		})
+		check := func(when string, want CPU) {
+			t.Helper()
+			synctest.Wait()
+			if got := b.CPU(1); got != want {
+				t.Errorf("%s: got %+v, want %+v", when, got, want)
+			}
+		}
+		check("after one reading", CPU{})
+		process.Used += time.Minute
+		time.Sleep(rateWindow + Interval)
+		check("after a burst", CPU{Used: 0.25, Limit: 0.5})
+		r.Close()
+		time.Sleep(freshFor)
+		check("after the last report", CPU{})
+		receive(t, &b, 1)
+		check("after a report without CPU", CPU{})
+	})
 }
