@@ -2,6 +2,7 @@ package admin
 
 import (
 	"encoding/base64"
+	"math"
 	"strconv"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -20,6 +21,7 @@ type Status struct {
 	Hot             []hotJSON    `json:"hot"`
 	Warnings        []string     `json:"warnings"`
 	Advice          []string     `json:"advice"`
+	Loads           []loadJSON   `json:"loads"`
 }
 
 // settingsJSON has all settings in a response, and those to change in a request.
@@ -36,17 +38,26 @@ type settingsJSON struct {
 }
 
 type nodeJSON struct {
-	MemberID        string  `json:"member_id"`
-	Name            string  `json:"name"`
-	Zone            string  `json:"zone,omitempty"`
-	State           string  `json:"state"`
-	Role            string  `json:"role"`
-	Standby         bool    `json:"standby,omitempty"`
-	Copyset         int32   `json:"copyset,omitempty"`
-	Replicas        int32   `json:"replicas"`
-	Leaders         int32   `json:"leaders"`
-	Bytes           int64   `json:"bytes"`
-	WritesPerSecond float64 `json:"writes_per_second"`
+	MemberID        string   `json:"member_id"`
+	Name            string   `json:"name"`
+	Zone            string   `json:"zone,omitempty"`
+	State           string   `json:"state"`
+	Role            string   `json:"role"`
+	Standby         bool     `json:"standby,omitempty"`
+	Copyset         int32    `json:"copyset,omitempty"`
+	Replicas        int32    `json:"replicas"`
+	Leaders         int32    `json:"leaders"`
+	Bytes           int64    `json:"bytes"`
+	WritesPerSecond float64  `json:"writes_per_second"`
+	CPUUsedCores    *float64 `json:"cpu_used_cores,omitempty"`
+	CPULimitCores   *float64 `json:"cpu_limit_cores,omitempty"`
+}
+
+type loadJSON struct {
+	Shard           uint64   `json:"shard"`
+	Leader          string   `json:"leader,omitempty"`
+	WritesPerSecond *float64 `json:"writes_per_second,omitempty"`
+	WriteLatencyMs  *float64 `json:"write_latency_ms,omitempty"`
 }
 
 type stepJSON struct {
@@ -81,12 +92,18 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 		},
 		Driver: r.GetDriver(), Stale: r.GetStale(), Nodes: []nodeJSON{}, Shards: r.GetShards(),
 		UnderReplicated: append([]uint64{}, r.GetUnderReplicated()...), Running: stepsOf(r.GetRunning()), Plan: stepsOf(r.GetPlan()),
-		Hot: []hotJSON{}, Warnings: append([]string{}, r.GetWarnings()...), Advice: append([]string{}, r.GetAdvice()...),
+		Loads: []loadJSON{}, Hot: []hotJSON{}, Warnings: append([]string{}, r.GetWarnings()...), Advice: append([]string{}, r.GetAdvice()...),
 	}
 	for _, n := range r.GetNodes() {
 		status.Nodes = append(status.Nodes, nodeJSON{
 			MemberID: strconv.FormatUint(n.GetMemberId(), 16), Name: n.GetName(), Zone: n.GetZone(), State: n.GetState(), Role: n.GetRole(), Standby: n.GetStandby(),
 			Copyset: n.GetCopyset(), Replicas: n.GetReplicas(), Leaders: n.GetLeaders(), Bytes: n.GetBytes(), WritesPerSecond: tenths(n.GetWritesPerSecond()),
+			CPUUsedCores: thousandths(n.CpuUsedCores), CPULimitCores: thousandths(n.CpuLimitCores),
+		})
+	}
+	for _, l := range r.GetLoads() {
+		status.Loads = append(status.Loads, loadJSON{
+			Shard: l.GetShard(), Leader: l.GetLeader(), WritesPerSecond: thousandths(l.WritesPerSecond), WriteLatencyMs: thousandths(l.WriteLatencyMs),
 		})
 	}
 	for _, h := range r.GetHot() {
@@ -96,6 +113,14 @@ func StatusOf(r *latchkeyv1.PlacementStatus) Status {
 		})
 	}
 	return status
+}
+
+// thousandths rounds a figure that may be unknown.
+func thousandths(figure *float64) *float64 {
+	if figure == nil {
+		return nil
+	}
+	return new(math.Round(*figure*1000) / 1000)
 }
 
 func stepsOf(steps []*latchkeyv1.PlacementStep) []stepJSON {

@@ -754,6 +754,20 @@ components:
         hot: {type: array, items: {$ref: '#/components/schemas/HotSpot'}}
         warnings: {type: array, items: {type: string}, description: Problems that no step solves.}
         advice: {type: array, items: {type: string}, description: 'Why some nodes add no capacity, each with the change that helps.'}
+        loads: {type: array, items: {$ref: '#/components/schemas/ShardLoad'}, description: The active shards in key order.}
+    ShardLoad:
+      type: object
+      description: A shard's load over the last ten seconds. All fields but shard are omitted if no leader reports.
+      properties:
+        shard: {type: integer, format: int64}
+        leader: {type: string}
+        writes_per_second: {type: number, format: double, description: As in Shard.}
+        write_latency_ms:
+          type: number
+          format: double
+          description: >-
+            The mean time from a write's arrival in the leader's queue until it is committed and starts to apply.
+            Omitted if the shard is idle or its leader does not report it.
     PlacementNode:
       type: object
       properties:
@@ -768,6 +782,8 @@ components:
         leaders: {type: integer, format: int32}
         bytes: {type: integer, format: int64}
         writes_per_second: {type: number, format: double}
+        cpu_used_cores: {type: number, format: double, description: The mean of the last ten seconds. Omitted if the node is not up or does not report it.}
+        cpu_limit_cores: {type: number, format: double, description: The lower of GOMAXPROCS and the container's limit. Omitted with cpu_used_cores.}
     PlacementStep:
       type: object
       properties:

@@ -30,6 +30,17 @@ type placer struct {
 
 type placementStatus = latchkeyv1.PlacementStatus
 
+const statusHelp = `
+
+The figures cover the last ten seconds. A dash means that one is unknown.
+
+  GROUP          Nodes with the same number hold the same shards.
+  WRITES/S       As in latchkey shard list. A node's is the sum of its replicas.
+  CPU            The node's use of the cores that it may use. A container's limit
+                 or GOMAXPROCS lowers their number.
+  WRITE LATENCY  The mean time that the shard's leader takes to queue and commit a
+                 write. It omits the way to the leader, and any wait for a lock.`
+
 // drainPoll is the time between two looks at a draining node.
 const drainPoll = time.Second
 
@@ -55,8 +66,10 @@ func placementCommand(s Streams) *cobra.Command {
 	drain := command("drain NODE", "Move all replicas away from a node", p.drain, p.showNodes)
 	drain.Long = drain.Short + ".\n\nNODE is a name or a hexadecimal member ID. The command returns when the node has\nno replicas left. The drain continues if the command is interrupted."
 	drain.Flags().BoolVar(&p.noWait, "no-wait", false, "return as soon as the drain has started")
+	status := command("status", "Show the settings, the load of nodes and shards, the running steps and any problems", p.status, p.showStatus)
+	status.Long = status.Short + "." + statusHelp
 	return group(placement,
-		command("status", "Show the settings, the nodes, the running steps and any problems", p.status, p.showStatus),
+		status,
 		command("plan", "Show the next steps, and why any nodes add no capacity", p.status, p.showPlan),
 		set,
 		command("pause", "Start no more moves, splits or merges, not even repairs", pause(true), p.showSettings),

@@ -42,7 +42,7 @@ func (p *placer) showSettings(status *placementStatus) {
 }
 
 func (p *placer) showNodes(status *placementStatus) {
-	p.out.columns("NODE", "ZONE", "STATE", "ROLE", "GROUP", "REPLICAS", "LEADERS", "BYTES", "WRITES/S")
+	p.out.columns("NODE", "ZONE", "STATE", "ROLE", "GROUP", "REPLICAS", "LEADERS", "BYTES", "WRITES/S", "CPU")
 	for _, n := range status.GetNodes() {
 		var group string
 		if n.GetCopyset() != 0 {
@@ -53,8 +53,35 @@ func (p *placer) showNodes(status *placementStatus) {
 			role = "standby"
 		}
 		p.out.row(n.GetName(), n.GetZone(), n.GetState(), role, group, n.GetReplicas(), n.GetLeaders(),
-			byteSize(n.GetBytes()), fmt.Sprintf("%.1f", n.GetWritesPerSecond()))
+			byteSize(n.GetBytes()), fmt.Sprintf("%.1f", n.GetWritesPerSecond()), describeCPU(n))
 	}
+}
+
+// describeCPU returns a node's use of the cores that it may use, or "" if it is unknown.
+func describeCPU(n *latchkeyv1.PlacementNode) string {
+	limit, unit := n.GetCpuLimitCores(), "cores"
+	switch limit {
+	case 0:
+		return ""
+	case 1:
+		unit = "core"
+	}
+	return fmt.Sprintf("%.0f%% of %.4g %s", 100*n.GetCpuUsedCores()/limit, limit, unit)
+}
+
+func (p *placer) showLoads(loads []*latchkeyv1.ShardLoad) {
+	p.out.columns("SHARD", "LEADER", "WRITES/S", "WRITE LATENCY")
+	for _, l := range loads {
+		p.out.row(l.GetShard(), l.GetLeader(), figure("%.1f", l.WritesPerSecond), figure("%.2f ms", l.WriteLatencyMs))
+	}
+}
+
+// figure formats a number, or returns "" if it is unknown.
+func figure(format string, value *float64) string {
+	if value == nil {
+		return ""
+	}
+	return fmt.Sprintf(format, *value)
 }
 
 func (p *placer) showStatus(status *placementStatus) {
@@ -63,6 +90,10 @@ func (p *placer) showStatus(status *placementStatus) {
 	p.out.row("Steps:", fmt.Sprintf("%d running, %d planned", len(status.GetRunning()), len(status.GetPlan())))
 	p.section()
 	p.showNodes(status)
+	if len(status.GetLoads()) > 0 {
+		p.section()
+		p.showLoads(status.GetLoads())
+	}
 	if len(status.GetRunning()) > 0 {
 		p.section()
 		p.showSteps(status.GetRunning(), nil)

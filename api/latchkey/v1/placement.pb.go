@@ -996,7 +996,9 @@ type PlacementStatus struct {
 	// Problems that no step solves.
 	Warnings []string `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Why some nodes add no capacity, each with the change that helps.
-	Advice        []string `protobuf:"bytes,11,rep,name=advice,proto3" json:"advice,omitempty"`
+	Advice []string `protobuf:"bytes,11,rep,name=advice,proto3" json:"advice,omitempty"`
+	// The active shards in key order.
+	Loads         []*ShardLoad `protobuf:"bytes,12,rep,name=loads,proto3" json:"loads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1108,6 +1110,86 @@ func (x *PlacementStatus) GetAdvice() []string {
 	return nil
 }
 
+func (x *PlacementStatus) GetLoads() []*ShardLoad {
+	if x != nil {
+		return x.Loads
+	}
+	return nil
+}
+
+// ShardLoad is a shard's load over the last ten seconds, as its leader reports it.
+type ShardLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Empty if no leader reports. The figures are then unset.
+	Leader string `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
+	// See Shard.writes_per_second.
+	WritesPerSecond *float64 `protobuf:"fixed64,3,opt,name=writes_per_second,json=writesPerSecond,proto3,oneof" json:"writes_per_second,omitempty"`
+	// The mean time from a write's arrival in the leader's queue until it is committed and starts to apply. It omits
+	// the way to the leader and back, and any wait for a lock. Unset if the shard is idle or its leader does not report it.
+	WriteLatencyMs *float64 `protobuf:"fixed64,4,opt,name=write_latency_ms,json=writeLatencyMs,proto3,oneof" json:"write_latency_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ShardLoad) Reset() {
+	*x = ShardLoad{}
+	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardLoad) ProtoMessage() {}
+
+func (x *ShardLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardLoad.ProtoReflect.Descriptor instead.
+func (*ShardLoad) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ShardLoad) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *ShardLoad) GetWritesPerSecond() float64 {
+	if x != nil && x.WritesPerSecond != nil {
+		return *x.WritesPerSecond
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetWriteLatencyMs() float64 {
+	if x != nil && x.WriteLatencyMs != nil {
+		return *x.WriteLatencyMs
+	}
+	return 0
+}
+
 // PlacementNode is a member as placement sees it.
 type PlacementNode struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1127,14 +1209,18 @@ type PlacementNode struct {
 	Bytes           int64   `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	WritesPerSecond float64 `protobuf:"fixed64,10,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
 	// The node has no vote in the system shard, because of system_voters. It votes in its data shards.
-	Standby       bool `protobuf:"varint,11,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby bool `protobuf:"varint,11,opt,name=standby,proto3" json:"standby,omitempty"`
+	// The cores that the node's process has used over the last ten seconds, and those that it may use: the lower of
+	// GOMAXPROCS and its container's limit. Both are unset if the node is not up or does not report them.
+	CpuUsedCores  *float64 `protobuf:"fixed64,12,opt,name=cpu_used_cores,json=cpuUsedCores,proto3,oneof" json:"cpu_used_cores,omitempty"`
+	CpuLimitCores *float64 `protobuf:"fixed64,13,opt,name=cpu_limit_cores,json=cpuLimitCores,proto3,oneof" json:"cpu_limit_cores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlacementNode) Reset() {
 	*x = PlacementNode{}
-	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1232,7 @@ func (x *PlacementNode) String() string {
 func (*PlacementNode) ProtoMessage() {}
 
 func (x *PlacementNode) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_placement_proto_msgTypes[15]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1245,7 @@ func (x *PlacementNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementNode.ProtoReflect.Descriptor instead.
 func (*PlacementNode) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{15}
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlacementNode) GetMemberId() uint64 {
@@ -1239,6 +1325,20 @@ func (x *PlacementNode) GetStandby() bool {
 	return false
 }
 
+func (x *PlacementNode) GetCpuUsedCores() float64 {
+	if x != nil && x.CpuUsedCores != nil {
+		return *x.CpuUsedCores
+	}
+	return 0
+}
+
+func (x *PlacementNode) GetCpuLimitCores() float64 {
+	if x != nil && x.CpuLimitCores != nil {
+		return *x.CpuLimitCores
+	}
+	return 0
+}
+
 // PlacementStep is one change of the placement.
 type PlacementStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1259,7 +1359,7 @@ type PlacementStep struct {
 
 func (x *PlacementStep) Reset() {
 	*x = PlacementStep{}
-	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1371,7 @@ func (x *PlacementStep) String() string {
 func (*PlacementStep) ProtoMessage() {}
 
 func (x *PlacementStep) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_placement_proto_msgTypes[16]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1384,7 @@ func (x *PlacementStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementStep.ProtoReflect.Descriptor instead.
 func (*PlacementStep) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{16}
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PlacementStep) GetAction() string {
@@ -1350,7 +1450,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1462,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_placement_proto_msgTypes[17]
+	mi := &file_latchkey_v1_placement_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1475,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{17}
+	return file_latchkey_v1_placement_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HotSpot) GetShard() uint64 {
@@ -1490,7 +1590,7 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\vsplit_bytes\x18\a \x01(\x03R\n" +
 	"splitBytes\x12#\n" +
 	"\rsystem_voters\x18\b \x01(\x05R\fsystemVoters\x12+\n" +
-	"\x11preferred_leaders\x18\t \x01(\tR\x10preferredLeaders\"\xb2\x03\n" +
+	"\x11preferred_leaders\x18\t \x01(\tR\x10preferredLeaders\"\xe0\x03\n" +
 	"\x0fPlacementStatus\x12:\n" +
 	"\bsettings\x18\x01 \x01(\v2\x1e.latchkey.v1.PlacementSettingsR\bsettings\x12\x16\n" +
 	"\x06driver\x18\x02 \x01(\tR\x06driver\x12\x14\n" +
@@ -1503,7 +1603,15 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x03hot\x18\t \x03(\v2\x14.latchkey.v1.HotSpotR\x03hot\x12\x1a\n" +
 	"\bwarnings\x18\n" +
 	" \x03(\tR\bwarnings\x12\x16\n" +
-	"\x06advice\x18\v \x03(\tR\x06advice\"\xaa\x02\n" +
+	"\x06advice\x18\v \x03(\tR\x06advice\x12,\n" +
+	"\x05loads\x18\f \x03(\v2\x16.latchkey.v1.ShardLoadR\x05loads\"\xc4\x01\n" +
+	"\tShardLoad\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x16\n" +
+	"\x06leader\x18\x02 \x01(\tR\x06leader\x12/\n" +
+	"\x11writes_per_second\x18\x03 \x01(\x01H\x00R\x0fwritesPerSecond\x88\x01\x01\x12-\n" +
+	"\x10write_latency_ms\x18\x04 \x01(\x01H\x01R\x0ewriteLatencyMs\x88\x01\x01B\x14\n" +
+	"\x12_writes_per_secondB\x13\n" +
+	"\x11_write_latency_ms\"\xa9\x03\n" +
 	"\rPlacementNode\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1516,7 +1624,11 @@ const file_latchkey_v1_placement_proto_rawDesc = "" +
 	"\x05bytes\x18\t \x01(\x03R\x05bytes\x12*\n" +
 	"\x11writes_per_second\x18\n" +
 	" \x01(\x01R\x0fwritesPerSecond\x12\x18\n" +
-	"\astandby\x18\v \x01(\bR\astandby\"\x9f\x01\n" +
+	"\astandby\x18\v \x01(\bR\astandby\x12)\n" +
+	"\x0ecpu_used_cores\x18\f \x01(\x01H\x00R\fcpuUsedCores\x88\x01\x01\x12+\n" +
+	"\x0fcpu_limit_cores\x18\r \x01(\x01H\x01R\rcpuLimitCores\x88\x01\x01B\x11\n" +
+	"\x0f_cpu_used_coresB\x12\n" +
+	"\x10_cpu_limit_cores\"\x9f\x01\n" +
 	"\rPlacementStep\x12\x16\n" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\x04R\x05shard\x12\x12\n" +
@@ -1552,7 +1664,7 @@ func file_latchkey_v1_placement_proto_rawDescGZIP() []byte {
 	return file_latchkey_v1_placement_proto_rawDescData
 }
 
-var file_latchkey_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_latchkey_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_latchkey_v1_placement_proto_goTypes = []any{
 	(*ListShardsRequest)(nil),   // 0: latchkey.v1.ListShardsRequest
 	(*ListShardsResponse)(nil),  // 1: latchkey.v1.ListShardsResponse
@@ -1569,9 +1681,10 @@ var file_latchkey_v1_placement_proto_goTypes = []any{
 	(*DrainRequest)(nil),        // 12: latchkey.v1.DrainRequest
 	(*PlacementSettings)(nil),   // 13: latchkey.v1.PlacementSettings
 	(*PlacementStatus)(nil),     // 14: latchkey.v1.PlacementStatus
-	(*PlacementNode)(nil),       // 15: latchkey.v1.PlacementNode
-	(*PlacementStep)(nil),       // 16: latchkey.v1.PlacementStep
-	(*HotSpot)(nil),             // 17: latchkey.v1.HotSpot
+	(*ShardLoad)(nil),           // 15: latchkey.v1.ShardLoad
+	(*PlacementNode)(nil),       // 16: latchkey.v1.PlacementNode
+	(*PlacementStep)(nil),       // 17: latchkey.v1.PlacementStep
+	(*HotSpot)(nil),             // 18: latchkey.v1.HotSpot
 }
 var file_latchkey_v1_placement_proto_depIdxs = []int32{
 	2,  // 0: latchkey.v1.ListShardsResponse.shards:type_name -> latchkey.v1.Shard
@@ -1582,29 +1695,30 @@ var file_latchkey_v1_placement_proto_depIdxs = []int32{
 	1,  // 5: latchkey.v1.ReshardProgress.result:type_name -> latchkey.v1.ListShardsResponse
 	1,  // 6: latchkey.v1.MoveProgress.result:type_name -> latchkey.v1.ListShardsResponse
 	13, // 7: latchkey.v1.PlacementStatus.settings:type_name -> latchkey.v1.PlacementSettings
-	15, // 8: latchkey.v1.PlacementStatus.nodes:type_name -> latchkey.v1.PlacementNode
-	16, // 9: latchkey.v1.PlacementStatus.running:type_name -> latchkey.v1.PlacementStep
-	16, // 10: latchkey.v1.PlacementStatus.plan:type_name -> latchkey.v1.PlacementStep
-	17, // 11: latchkey.v1.PlacementStatus.hot:type_name -> latchkey.v1.HotSpot
-	0,  // 12: latchkey.v1.Placement.ListShards:input_type -> latchkey.v1.ListShardsRequest
-	5,  // 13: latchkey.v1.Placement.Split:input_type -> latchkey.v1.SplitRequest
-	6,  // 14: latchkey.v1.Placement.Merge:input_type -> latchkey.v1.MergeRequest
-	8,  // 15: latchkey.v1.Placement.MoveReplica:input_type -> latchkey.v1.MoveReplicaRequest
-	10, // 16: latchkey.v1.Placement.GetPlacement:input_type -> latchkey.v1.GetPlacementRequest
-	11, // 17: latchkey.v1.Placement.SetPlacement:input_type -> latchkey.v1.SetPlacementRequest
-	12, // 18: latchkey.v1.Placement.Drain:input_type -> latchkey.v1.DrainRequest
-	1,  // 19: latchkey.v1.Placement.ListShards:output_type -> latchkey.v1.ListShardsResponse
-	7,  // 20: latchkey.v1.Placement.Split:output_type -> latchkey.v1.ReshardProgress
-	7,  // 21: latchkey.v1.Placement.Merge:output_type -> latchkey.v1.ReshardProgress
-	9,  // 22: latchkey.v1.Placement.MoveReplica:output_type -> latchkey.v1.MoveProgress
-	14, // 23: latchkey.v1.Placement.GetPlacement:output_type -> latchkey.v1.PlacementStatus
-	14, // 24: latchkey.v1.Placement.SetPlacement:output_type -> latchkey.v1.PlacementStatus
-	14, // 25: latchkey.v1.Placement.Drain:output_type -> latchkey.v1.PlacementStatus
-	19, // [19:26] is the sub-list for method output_type
-	12, // [12:19] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	16, // 8: latchkey.v1.PlacementStatus.nodes:type_name -> latchkey.v1.PlacementNode
+	17, // 9: latchkey.v1.PlacementStatus.running:type_name -> latchkey.v1.PlacementStep
+	17, // 10: latchkey.v1.PlacementStatus.plan:type_name -> latchkey.v1.PlacementStep
+	18, // 11: latchkey.v1.PlacementStatus.hot:type_name -> latchkey.v1.HotSpot
+	15, // 12: latchkey.v1.PlacementStatus.loads:type_name -> latchkey.v1.ShardLoad
+	0,  // 13: latchkey.v1.Placement.ListShards:input_type -> latchkey.v1.ListShardsRequest
+	5,  // 14: latchkey.v1.Placement.Split:input_type -> latchkey.v1.SplitRequest
+	6,  // 15: latchkey.v1.Placement.Merge:input_type -> latchkey.v1.MergeRequest
+	8,  // 16: latchkey.v1.Placement.MoveReplica:input_type -> latchkey.v1.MoveReplicaRequest
+	10, // 17: latchkey.v1.Placement.GetPlacement:input_type -> latchkey.v1.GetPlacementRequest
+	11, // 18: latchkey.v1.Placement.SetPlacement:input_type -> latchkey.v1.SetPlacementRequest
+	12, // 19: latchkey.v1.Placement.Drain:input_type -> latchkey.v1.DrainRequest
+	1,  // 20: latchkey.v1.Placement.ListShards:output_type -> latchkey.v1.ListShardsResponse
+	7,  // 21: latchkey.v1.Placement.Split:output_type -> latchkey.v1.ReshardProgress
+	7,  // 22: latchkey.v1.Placement.Merge:output_type -> latchkey.v1.ReshardProgress
+	9,  // 23: latchkey.v1.Placement.MoveReplica:output_type -> latchkey.v1.MoveProgress
+	14, // 24: latchkey.v1.Placement.GetPlacement:output_type -> latchkey.v1.PlacementStatus
+	14, // 25: latchkey.v1.Placement.SetPlacement:output_type -> latchkey.v1.PlacementStatus
+	14, // 26: latchkey.v1.Placement.Drain:output_type -> latchkey.v1.PlacementStatus
+	20, // [20:27] is the sub-list for method output_type
+	13, // [13:20] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_placement_proto_init() }
@@ -1613,13 +1727,15 @@ func file_latchkey_v1_placement_proto_init() {
 		return
 	}
 	file_latchkey_v1_placement_proto_msgTypes[11].OneofWrappers = []any{}
+	file_latchkey_v1_placement_proto_msgTypes[15].OneofWrappers = []any{}
+	file_latchkey_v1_placement_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_placement_proto_rawDesc), len(file_latchkey_v1_placement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
