@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 )
 
 const placementPath, setPath, drainPath, movePath = "/api/v1/placement", "/api/v1/placement/set", "/api/v1/placement/drain", "/api/v1/shards/move"
@@ -81,6 +83,23 @@ func TestAHotLockIsReportedByName(t *testing.T) {
 	})
 	a.await(`"name_base64":"am9icy88Yj4KGw==","is_lock":true`, placementPath)
 	a.run(0, `\nHot lock: "jobs/<b>\\n\\x1b" takes most of the \d+ writes/s of shard 2, `, "placement", "plan")
+}
+
+func TestTheLockCommandOpensItsSessionOnTheLocksShard(t *testing.T) {
+	t.Parallel()
+	a := shardAdmin{harness.Serve(t, patient, "--initial-splits=b,c,d"), t}
+	shards := shardmap.FirstMap([][]byte{[]byte("b"), []byte("c"), []byte("d")})
+	puts := a.C.Watch(a.Bound(), "", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithFilterDelete())
+	for _, name := range []string{"a", "b", "c", "d"} {
+		a.run(0, "", "lock", name, "--", "/bin/sh", "-c", ":")
+		events := (<-puts).Events
+		if len(events) != 1 {
+			t.Fatalf("the lock %s has the events %v", name, events)
+		}
+		if kv := events[0].Kv; shards.Owner(keys.LeasePosition(kv.Lease)) != shards.Owner(keys.Position(kv.Key)) {
+			t.Errorf("the lease of %s is on another shard", kv.Key)
+		}
+	}
 }
 
 func TestALargeShardIsSplitBetweenLocks(t *testing.T) {
