@@ -15,7 +15,7 @@ import (
 // startPlacement starts the node's reports on the shards that it leads, and its placement driver.
 func (s *Service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
-		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: new(sample.Sampler).Advise,
+		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: sample.New(s.c.Board).Advise,
 		Condition: s.condition, CPU: s.c.CPU, Changed: s.changed,
 		Send: func(ctx context.Context, node uint64, report []byte) error {
 			return remote.SendReport(ctx, s.node.Network, node, report)

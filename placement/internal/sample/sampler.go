@@ -1,5 +1,5 @@
 // Package sample finds split keys. A shard's leader samples its write requests in rounds, chooses a key from
-// one round and confirms it in the next. Nothing is sampled while automatic sharding is off.
+// one round and confirms it in the next. While automatic sharding is off, it samples only loaded shards, for latchkey usage.
 package sample
 
 import (
@@ -22,11 +22,21 @@ const (
 	minSample  = 128
 	// maxRoundWindows is how many windows a round waits for minSample requests.
 	maxRoundWindows = 4
+	// loadedShare is the share of the split load from which a shard is sampled without automatic sharding. The margin
+	// keeps a dip in the load from discarding the advice.
+	loadedShare = 0.25
 )
 
-// Sampler samples the shards that one node leads. The zero value is ready to use. It is not safe for
-// concurrent use.
-type Sampler struct{ shards map[uint64]*tapped }
+// Sampler samples the shards that one node leads. It is not safe for concurrent use.
+type Sampler struct {
+	board  *reports.Board
+	shards map[uint64]*tapped
+}
+
+// New returns a sampler that takes the load of the shards from the node's board.
+func New(board *reports.Board) *Sampler {
+	return &Sampler{board: board, shards: make(map[uint64]*tapped)}
+}
 
 // tapped is a shard that is being sampled.
 type tapped struct {
@@ -70,20 +80,14 @@ func (r *round) offer(request proto.Message, in contents) {
 // It is reports.Config.Advise.
 func (s *Sampler) Advise(state *system.State, led map[uint64]*shard.Data) map[uint64]reports.Advice {
 	for id, t := range s.shards {
-		if !state.Placement.Auto || led[id] != t.data {
+		if !s.wanted(state, id) || led[id] != t.data {
 			t.data.Tap(nil)
 			delete(s.shards, id)
 		}
 	}
-	if !state.Placement.Auto {
-		return nil
-	}
-	if s.shards == nil {
-		s.shards = make(map[uint64]*tapped)
-	}
 	advice := make(map[uint64]reports.Advice, len(led))
 	for id, d := range led {
-		if !state.Active(id) {
+		if !state.Active(id) || !s.wanted(state, id) {
 			continue
 		}
 		if s.shards[id] == nil {
@@ -92,6 +96,11 @@ func (s *Sampler) Advise(state *system.State, led map[uint64]*shard.Data) map[ui
 		advice[id] = s.shards[id].advise(state.Placement.WithDefaults())
 	}
 	return advice
+}
+
+func (s *Sampler) wanted(state *system.State, shardID uint64) bool {
+	report, _ := s.board.Shard(shardID)
+	return state.Placement.Auto || report.Writes >= loadedShare*float64(state.Placement.WithDefaults().SplitLoad)
 }
 
 func tap(d *shard.Data) *tapped {
