@@ -60,12 +60,22 @@ func (u *usageServer) GetUsage(ctx context.Context, r *latchkeyv1.GetUsageReques
 
 // Usage is the JSON form of a usage report, shared by the HTTP API and the command line.
 type Usage struct {
-	Live          rankingJSON `json:"live"`
-	History       rankingJSON `json:"history"`
-	Writes        rankingJSON `json:"writes"`
-	Users         rankingJSON `json:"users"`
-	WindowSeconds int64       `json:"window_seconds"`
-	Warnings      []string    `json:"warnings"`
+	Live          rankingJSON       `json:"live"`
+	History       rankingJSON       `json:"history"`
+	Writes        rankingJSON       `json:"writes"`
+	Users         rankingJSON       `json:"users"`
+	WindowSeconds int64             `json:"window_seconds"`
+	Warnings      []string          `json:"warnings"`
+	Splits        []splitAdviceJSON `json:"splits"`
+}
+
+type splitAdviceJSON struct {
+	Shard uint64 `json:"shard"`
+	// Key is nil if there is none, or if it is not valid UTF-8.
+	Key             *string  `json:"key,omitempty"`
+	KeyBase64       string   `json:"key_base64,omitempty"`
+	Reason          string   `json:"reason,omitempty"`
+	WritesPerSecond *float64 `json:"writes_per_second,omitempty"`
 }
 
 type rankingJSON struct {
@@ -95,8 +105,19 @@ type getUsageJSON struct {
 func UsageOf(r *latchkeyv1.UsageReport) Usage {
 	return Usage{
 		Live: rankingOf(r.GetLive()), History: rankingOf(r.GetHistory()), Writes: rankingOf(r.GetWrites()), Users: rankingOf(r.GetUsers()),
-		WindowSeconds: r.GetWindowSeconds(), Warnings: append([]string{}, r.GetWarnings()...),
+		WindowSeconds: r.GetWindowSeconds(), Warnings: append([]string{}, r.GetWarnings()...), Splits: splitsOf(r.GetSplits()),
 	}
+}
+
+func splitsOf(splits []*latchkeyv1.SplitAdvice) []splitAdviceJSON {
+	all := make([]splitAdviceJSON, len(splits))
+	for i, s := range splits {
+		all[i] = splitAdviceJSON{Shard: s.GetShard(), Reason: s.GetReason(), WritesPerSecond: thousandths(s.WritesPerSecond)}
+		if len(s.GetKey()) > 0 {
+			all[i].Key, all[i].KeyBase64 = readable(s.GetKey()), base64.StdEncoding.EncodeToString(s.GetKey())
+		}
+	}
+	return all
 }
 
 func rankingOf(r *latchkeyv1.UsageRanking) rankingJSON {

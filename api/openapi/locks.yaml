@@ -640,6 +640,16 @@ components:
         users: {$ref: '#/components/schemas/UsageRanking'}
         window_seconds: {type: integer, format: int64, description: The longest period that a node's writes cover.}
         warnings: {type: array, items: {type: string}, description: What is missing or may be out of date.}
+        splits: {type: array, items: {$ref: '#/components/schemas/SplitAdvice'}, description: 'Up to limit shards, busiest first. Empty with a prefix or writes_only.'}
+    SplitAdvice:
+      type: object
+      description: Where to split a shard so as to divide its writes, or why no split helps. It has either key_base64 or reason.
+      properties:
+        shard: {type: integer, format: int64}
+        key: {type: string, description: Omitted if it is not valid UTF-8.}
+        key_base64: {type: string, contentEncoding: base64}
+        reason: {type: string, description: 'Why there is no key. The text is for people, and may change.'}
+        writes_per_second: {type: number, format: double, description: As in Shard. Omitted if no leader reports.}
     UsageRanking:
       type: object
       description: count and bytes include unlisted names.

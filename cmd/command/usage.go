@@ -22,7 +22,10 @@ const usageHelp = `.
 
 The keys under PREFIX are grouped up to their next "/" or ":". Pass a listed prefix
 to look inside it. The scan is paced and may take up to four minutes, regardless
-of --command-timeout. Warnings on standard error name missing nodes and shards.`
+of --command-timeout. Warnings on standard error name missing nodes and shards.
+
+Without PREFIX and --writes-only, the command also suggests a split key for each of
+the busiest shards, or says why there is none.`
 
 // usageRanker runs latchkey usage.
 type usageRanker struct {
@@ -30,15 +33,20 @@ type usageRanker struct {
 
 	query latchkeyv1.GetUsageRequest
 	since time.Duration
+	// target has the flags that direct a suggested command to the same cluster.
+	target []string
 }
 
 func usageCommand(s Streams) *cobra.Command {
 	u := &usageRanker{sharder: sharder{notes: s.Err}}
 	u.keepAlive = watchKeepAlive // detects a node that dies during the scan
 	cmd := &cobra.Command{
-		Use: "usage [PREFIX]", Short: "Rank prefixes by stored bytes, and prefixes and users by recent writes",
+		Use: "usage [PREFIX]", Short: "Rank prefixes by stored bytes, rank prefixes and users by recent writes, and suggest split keys",
 		Args: cobra.MatchAll(arguments(0, 1), u.parseKeys), ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: func(cmd *cobra.Command, _ []string) error { return u.run(cmd.Context(), s) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			u.target = targetFlags(cmd.Flags())
+			return u.run(cmd.Context(), s)
+		},
 	}
 	cmd.Long = cmd.Short + usageHelp
 	u.register(cmd, s.Environ)
@@ -84,6 +92,7 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 	title := fmt.Sprint("Writes in the last ", time.Duration(report.GetWindowSeconds())*time.Second)
 	u.ranking(title, "PREFIX", "WRITES", report.GetWrites())
 	u.ranking(title+", by user", "USER", "WRITES", report.GetUsers())
+	u.showSplits(report.GetSplits())
 	err = u.out.flush()
 	for _, warning := range report.GetWarnings() {
 		u.note("warning: " + escape(warning))

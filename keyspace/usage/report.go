@@ -58,6 +58,9 @@ func (s *Service) Report(ctx context.Context, q Query) (*latchkeyv1.UsageReport,
 			break
 		}
 	}
+	if !q.WritesOnly && len(q.Prefix) == 0 {
+		report.Splits = s.adviseSplits(ctx, q.Limit, up)
+	}
 	slices.Sort(report.Warnings)
 	return report, nil
 }

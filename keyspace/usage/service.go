@@ -13,6 +13,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router/reports"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -33,6 +36,7 @@ var (
 // Store is implemented by *mvcc.Store.
 type Store interface {
 	ScanSizes(span keys.Span, visit func(key []byte, size int64, live bool), pause func() error) error
+	View() *mvcc.View
 }
 
 // Shard is an active data shard.
@@ -41,6 +45,8 @@ type Shard struct {
 	Keys keys.Span
 	// Nodes have its replicas, in order of preference.
 	Nodes []uint64
+	// Report is the latest one of its leader.
+	Report reports.Shard
 }
 
 // Config connects a Service to its cluster.
@@ -49,6 +55,8 @@ type Config struct {
 	// Nodes returns the names of the members by ID.
 	Nodes  func() map[uint64]string
 	Shards func() []Shard
+	// Settings returns those of placement, with their defaults.
+	Settings func() system.PlacementRecord
 	// Replica returns the store from which this node serves a shard, or nil, and whether the replica knows a leader.
 	Replica func(shard uint64) (store Store, led bool)
 	// Call reaches Service.Serve on another node.
@@ -97,6 +105,9 @@ type request struct {
 	Prefix []byte
 	Window time.Duration
 	Shard  uint64
+	// SplitKey asks instead to check that key against the locks of Shard. Release 1.2 ignores it, so Window is set too,
+	// which spares such a node the scan.
+	SplitKey []byte `json:",omitempty"`
 }
 
 // Serve handles the request of another node.
@@ -128,7 +139,7 @@ func (s *Service) ask(ctx context.Context, node uint64, r request) (*latchkeyv1.
 }
 
 func (s *Service) measure(ctx context.Context, r request) (*latchkeyv1.UsageReport, error) {
-	if r.Window > 0 {
+	if r.Window > 0 && r.SplitKey == nil {
 		return s.Writes.recent(time.Now(), r.Prefix, r.Window), nil
 	}
 	if err := s.acquire(ctx, s.scanning); err != nil {
@@ -138,6 +149,9 @@ func (s *Service) measure(ctx context.Context, r request) (*latchkeyv1.UsageRepo
 	store, led := s.c.Replica(r.Shard)
 	if store == nil {
 		return nil, errNoReplica
+	}
+	if r.SplitKey != nil {
+		return checkSplit(ctx, store, r.SplitKey, s.stopped)
 	}
 	live, history := newTable(reportNames), newTable(reportNames)
 	err := store.ScanSizes(spanOf(r.Prefix), func(key []byte, size int64, current bool) {

@@ -13,12 +13,17 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 var hour = Query{Window: time.Hour, Limit: 2}
 
 // slowStore has one key, and a scan of it works for a second.
-type slowStore struct{ scans atomic.Int32 }
+type slowStore struct {
+	Store
+
+	scans atomic.Int32
+}
 
 func (s *slowStore) ScanSizes(_ keys.Span, visit func([]byte, int64, bool), pause func() error) error {
 	defer s.scans.Add(-1)
@@ -40,8 +45,9 @@ func node(id uint64) *Service {
 	store := new(slowStore)
 	return New(Config{
 		Self: id, Nodes: func() map[uint64]string { return map[uint64]string{id: "self"} },
-		Shards:  func() []Shard { return []Shard{{ID: 2, Nodes: []uint64{id}}, {ID: 3, Nodes: []uint64{id}}} },
-		Replica: func(uint64) (Store, bool) { return store, true },
+		Shards:   func() []Shard { return []Shard{{ID: 2, Nodes: []uint64{id}}, {ID: 3, Nodes: []uint64{id}}} },
+		Replica:  func(uint64) (Store, bool) { return store, true },
+		Settings: new(system.PlacementRecord).WithDefaults,
 	})
 }
 

@@ -8,12 +8,14 @@ import (
 
 	"github.com/latchkey-db/latchkey/keyspace/usage"
 	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // startUsage starts the service that ranks prefixes and users.
 func (m *Member) startUsage() {
 	m.Usage = usage.New(usage.Config{
 		Self: m.Roster.self, Shards: m.shardsToScan,
+		Settings: func() system.PlacementRecord { return m.Cluster.State().Placement.WithDefaults() },
 		Nodes: func() map[uint64]string {
 			names := make(map[uint64]string)
 			for id, n := range m.Cluster.State().Nodes {
@@ -44,7 +46,7 @@ func (m *Member) shardsToScan() (shards []usage.Shard) {
 		if i := slices.Index(nodes, report.Node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
 		}
-		shards = append(shards, usage.Shard{ID: r.Shard, Keys: r.Keys, Nodes: nodes})
+		shards = append(shards, usage.Shard{ID: r.Shard, Keys: r.Keys, Nodes: nodes, Report: report})
 	}
 	return shards
 }

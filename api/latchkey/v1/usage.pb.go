@@ -113,7 +113,9 @@ type UsageReport struct {
 	// window_seconds is the longest period that a node's writes cover.
 	WindowSeconds int64 `protobuf:"varint,5,opt,name=window_seconds,json=windowSeconds,proto3" json:"window_seconds,omitempty"`
 	// warnings say what is missing or may be out of date.
-	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// splits covers up to limit shards, busiest first. It is empty with a prefix or writes_only.
+	Splits        []*SplitAdvice `protobuf:"bytes,7,rep,name=splits,proto3" json:"splits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +192,84 @@ func (x *UsageReport) GetWarnings() []string {
 	return nil
 }
 
+func (x *UsageReport) GetSplits() []*SplitAdvice {
+	if x != nil {
+		return x.Splits
+	}
+	return nil
+}
+
+// SplitAdvice says where to split a shard so as to divide its writes, or why no split helps.
+type SplitAdvice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint64                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// key is empty if there is none, and reason then says why. The text is for people, and may change.
+	Key    []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// writes_per_second is as in Shard. It is unset if no leader reports.
+	WritesPerSecond *float64 `protobuf:"fixed64,4,opt,name=writes_per_second,json=writesPerSecond,proto3,oneof" json:"writes_per_second,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *SplitAdvice) Reset() {
+	*x = SplitAdvice{}
+	mi := &file_latchkey_v1_usage_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SplitAdvice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SplitAdvice) ProtoMessage() {}
+
+func (x *SplitAdvice) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_usage_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SplitAdvice.ProtoReflect.Descriptor instead.
+func (*SplitAdvice) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_usage_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SplitAdvice) GetShard() uint64 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *SplitAdvice) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *SplitAdvice) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *SplitAdvice) GetWritesPerSecond() float64 {
+	if x != nil && x.WritesPerSecond != nil {
+		return *x.WritesPerSecond
+	}
+	return 0
+}
+
 type UsageRanking struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Rows  []*UsageRow            `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
@@ -204,7 +284,7 @@ type UsageRanking struct {
 
 func (x *UsageRanking) Reset() {
 	*x = UsageRanking{}
-	mi := &file_latchkey_v1_usage_proto_msgTypes[2]
+	mi := &file_latchkey_v1_usage_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -216,7 +296,7 @@ func (x *UsageRanking) String() string {
 func (*UsageRanking) ProtoMessage() {}
 
 func (x *UsageRanking) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_usage_proto_msgTypes[2]
+	mi := &file_latchkey_v1_usage_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -229,7 +309,7 @@ func (x *UsageRanking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRanking.ProtoReflect.Descriptor instead.
 func (*UsageRanking) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_usage_proto_rawDescGZIP(), []int{2}
+	return file_latchkey_v1_usage_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *UsageRanking) GetRows() []*UsageRow {
@@ -272,7 +352,7 @@ type UsageRow struct {
 
 func (x *UsageRow) Reset() {
 	*x = UsageRow{}
-	mi := &file_latchkey_v1_usage_proto_msgTypes[3]
+	mi := &file_latchkey_v1_usage_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -284,7 +364,7 @@ func (x *UsageRow) String() string {
 func (*UsageRow) ProtoMessage() {}
 
 func (x *UsageRow) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_usage_proto_msgTypes[3]
+	mi := &file_latchkey_v1_usage_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -297,7 +377,7 @@ func (x *UsageRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRow.ProtoReflect.Descriptor instead.
 func (*UsageRow) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_usage_proto_rawDescGZIP(), []int{3}
+	return file_latchkey_v1_usage_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UsageRow) GetName() []byte {
@@ -332,14 +412,21 @@ const file_latchkey_v1_usage_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x19\n" +
 	"\bby_count\x18\x04 \x01(\bR\abyCount\x12\x1f\n" +
 	"\vwrites_only\x18\x05 \x01(\bR\n" +
-	"writesOnly\"\x98\x02\n" +
+	"writesOnly\"\xca\x02\n" +
 	"\vUsageReport\x12-\n" +
 	"\x04live\x18\x01 \x01(\v2\x19.latchkey.v1.UsageRankingR\x04live\x123\n" +
 	"\ahistory\x18\x02 \x01(\v2\x19.latchkey.v1.UsageRankingR\ahistory\x121\n" +
 	"\x06writes\x18\x03 \x01(\v2\x19.latchkey.v1.UsageRankingR\x06writes\x12/\n" +
 	"\x05users\x18\x04 \x01(\v2\x19.latchkey.v1.UsageRankingR\x05users\x12%\n" +
 	"\x0ewindow_seconds\x18\x05 \x01(\x03R\rwindowSeconds\x12\x1a\n" +
-	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"\x83\x01\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x120\n" +
+	"\x06splits\x18\a \x03(\v2\x18.latchkey.v1.SplitAdviceR\x06splits\"\x94\x01\n" +
+	"\vSplitAdvice\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\x04R\x05shard\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12/\n" +
+	"\x11writes_per_second\x18\x04 \x01(\x01H\x00R\x0fwritesPerSecond\x88\x01\x01B\x14\n" +
+	"\x12_writes_per_second\"\x83\x01\n" +
 	"\fUsageRanking\x12)\n" +
 	"\x04rows\x18\x01 \x03(\v2\x15.latchkey.v1.UsageRowR\x04rows\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x03R\x05count\x12\x14\n" +
@@ -364,26 +451,28 @@ func file_latchkey_v1_usage_proto_rawDescGZIP() []byte {
 	return file_latchkey_v1_usage_proto_rawDescData
 }
 
-var file_latchkey_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_latchkey_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_latchkey_v1_usage_proto_goTypes = []any{
 	(*GetUsageRequest)(nil), // 0: latchkey.v1.GetUsageRequest
 	(*UsageReport)(nil),     // 1: latchkey.v1.UsageReport
-	(*UsageRanking)(nil),    // 2: latchkey.v1.UsageRanking
-	(*UsageRow)(nil),        // 3: latchkey.v1.UsageRow
+	(*SplitAdvice)(nil),     // 2: latchkey.v1.SplitAdvice
+	(*UsageRanking)(nil),    // 3: latchkey.v1.UsageRanking
+	(*UsageRow)(nil),        // 4: latchkey.v1.UsageRow
 }
 var file_latchkey_v1_usage_proto_depIdxs = []int32{
-	2, // 0: latchkey.v1.UsageReport.live:type_name -> latchkey.v1.UsageRanking
-	2, // 1: latchkey.v1.UsageReport.history:type_name -> latchkey.v1.UsageRanking
-	2, // 2: latchkey.v1.UsageReport.writes:type_name -> latchkey.v1.UsageRanking
-	2, // 3: latchkey.v1.UsageReport.users:type_name -> latchkey.v1.UsageRanking
-	3, // 4: latchkey.v1.UsageRanking.rows:type_name -> latchkey.v1.UsageRow
-	0, // 5: latchkey.v1.Usage.GetUsage:input_type -> latchkey.v1.GetUsageRequest
-	1, // 6: latchkey.v1.Usage.GetUsage:output_type -> latchkey.v1.UsageReport
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	3, // 0: latchkey.v1.UsageReport.live:type_name -> latchkey.v1.UsageRanking
+	3, // 1: latchkey.v1.UsageReport.history:type_name -> latchkey.v1.UsageRanking
+	3, // 2: latchkey.v1.UsageReport.writes:type_name -> latchkey.v1.UsageRanking
+	3, // 3: latchkey.v1.UsageReport.users:type_name -> latchkey.v1.UsageRanking
+	2, // 4: latchkey.v1.UsageReport.splits:type_name -> latchkey.v1.SplitAdvice
+	4, // 5: latchkey.v1.UsageRanking.rows:type_name -> latchkey.v1.UsageRow
+	0, // 6: latchkey.v1.Usage.GetUsage:input_type -> latchkey.v1.GetUsageRequest
+	1, // 7: latchkey.v1.Usage.GetUsage:output_type -> latchkey.v1.UsageReport
+	7, // [7:8] is the sub-list for method output_type
+	6, // [6:7] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_usage_proto_init() }
@@ -391,13 +480,14 @@ func file_latchkey_v1_usage_proto_init() {
 	if File_latchkey_v1_usage_proto != nil {
 		return
 	}
+	file_latchkey_v1_usage_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_usage_proto_rawDesc), len(file_latchkey_v1_usage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
