@@ -6,43 +6,20 @@ import (
 	"errors"
 	"runtime"
 	"slices"
-	"sync"
-	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/coalesce"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// Small commands for one leader share a call. Each keeps its own ID, term and outcome, so a batch is only a transport.
-const (
-	// A batch is closed at either bound.
-	maxForwardCommands, maxForwardBytes = 256, 64 << 10
-	// maxBatchedBytes is the size above which a request travels alone.
-	maxBatchedBytes = 4 << 10
-)
-
-// forwarder has the batches that still take commands. The zero value is ready.
-type forwarder struct {
-	mu   sync.Mutex
-	open map[forwardTarget]*forwardBatch
-}
+// forwarder lets small commands for one leader share a call. Each keeps its own ID, term and outcome.
+type forwarder = coalesce.Batcher[forwardTarget, forwarded]
 
 type forwardTarget struct {
 	data *shard.Data
 	node uint64
-}
-
-type forwardBatch struct {
-	// commands and bytes are protected by the forwarder's mu until the batch is closed.
-	commands []forwarded
-	bytes    int
-	// users counts the callers that wait, plus one while the batch is open. cancel is set before it is closed.
-	users  atomic.Int64
-	cancel context.CancelFunc
-	// abandoned is set if a caller has left without an outcome.
-	abandoned atomic.Bool
 }
 
 type forwarded struct {
@@ -53,9 +30,12 @@ type forwarded struct {
 	lone  bool
 }
 
+// Size returns the length of the encoded request.
+func (f forwarded) Size() int { return len(f.sent.Request) }
+
 // Write puts a request through the leader's log. This node's replica reports the outcome.
 func (l *remoteLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
-	if l.data.Batchable(request) && proto.Size(request) <= maxBatchedBytes {
+	if l.data.Batchable(request) && proto.Size(request) <= coalesce.MaxCommandBytes {
 		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
 			return result, err
 		}
@@ -76,95 +56,51 @@ func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ 
 	if err != nil {
 		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
 	}
-	joined, err := l.enqueue(commands, e)
-	var outcomes []raft.Outcome
-	if err == nil {
-		outcomes = e.Await(ctx)
-	} else {
-		e.Forget()
-		outcomes = slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
-	}
-	for _, b := range joined {
-		if ctx.Err() != nil {
-			b.abandoned.Store(true)
-		}
-		b.leave()
-	}
-	return outcomes
-}
-
-// leave cancels the call once nobody waits for its remaining commands, so that the leader drops them.
-func (b *forwardBatch) leave() {
-	if b.users.Add(-1) == 0 && b.abandoned.Load() {
-		b.cancel()
-	}
-}
-
-// enqueue adds commands to the open batch and to new ones. The caller must leave those batches. The only error is
-// raft.ErrStopped, which leaves the outcomes unknown.
-func (l *remoteLeader) enqueue(commands []shard.Sent, e *raft.Expected) (joined []*forwardBatch, _ error) {
-	f, target := l.forwarder, forwardTarget{l.data, l.node}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	b := f.open[target]
-	for i, s := range commands {
-		if b == nil || len(b.commands) >= maxForwardCommands || b.bytes >= maxForwardBytes {
-			next := &forwardBatch{commands: make([]forwarded, 0, len(commands)-i)}
-			next.users.Store(1)
-			if err := l.data.Replica().Go(func(ctx context.Context) { l.sendBatch(ctx, next) }); err != nil {
-				return joined, err
-			}
-			if f.open == nil {
-				f.open = make(map[forwardTarget]*forwardBatch)
-			}
-			b, f.open[target] = next, next
-		}
-		if i == 0 || len(b.commands) == 0 {
-			b.users.Add(1)
-			joined = append(joined, b)
-		}
+	joined, err := l.forwarder.Add(forwardTarget{l.data, l.node}, (*forwardSender)(l), len(commands), func(i int) forwarded {
+		s := commands[i]
 		s.ID, s.Term = e.ID(i), e.Term
-		b.commands, b.bytes = append(b.commands, forwarded{s, e, i, len(commands) == 1}), b.bytes+len(s.Request)
+		return forwarded{s, e, i, len(commands) == 1}
+	})
+	defer func() { joined.Leave(ctx.Err() != nil) }()
+	if err != nil {
+		e.Forget()
+		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
 	}
-	return joined, nil
+	return e.Await(ctx)
 }
 
-// sendBatch sends a batch after the goroutines that are ready to run have had a chance to join it.
-func (l *remoteLeader) sendBatch(ctx context.Context, b *forwardBatch) {
-	ctx, b.cancel = context.WithCancel(ctx)
-	defer b.cancel()
+// forwardSender sends the batches for a leader.
+type forwardSender remoteLeader
+
+// Go runs fn for as long as this node's replica runs. Its error, raft.ErrStopped, leaves a command's outcome unknown.
+func (s *forwardSender) Go(fn func(context.Context)) error { return s.data.Replica().Go(fn) }
+
+// Gather gives the goroutines that are ready to run a chance to join the batch.
+func (s *forwardSender) Gather(context.Context, <-chan struct{}) {
 	runtime.Gosched()
-	l.data.Replica().Stall("joining")
-	f, target := l.forwarder, forwardTarget{l.data, l.node}
-	f.mu.Lock()
-	if f.open[target] == b {
-		delete(f.open, target)
-	}
-	f.mu.Unlock()
-	b.leave()
+	s.data.Replica().Stall("joining")
+}
+
+// Send forwards a batch.
+func (s *forwardSender) Send(ctx context.Context, commands []forwarded) {
+	l := (*remoteLeader)(s)
 	l.data.Replica().Stall("aimed")
 	// This call may wait for a key lock, which would delay a caller's other commands.
-	if c := &b.commands[0]; len(b.commands) == 1 && c.lone {
+	if c := &commands[0]; len(commands) == 1 && c.lone {
 		c.expected.Sent(c.index, l.forward(ctx, c.sent))
 		return
 	}
-	for i, err := range l.forwardMany(ctx, b) {
-		b.commands[i].expected.Sent(b.commands[i].index, err)
+	for i, err := range l.forwardMany(ctx, commands) {
+		commands[i].expected.Sent(commands[i].index, err)
 	}
 }
 
 // forwardMany returns what forward would return for each command.
-func (l *remoteLeader) forwardMany(ctx context.Context, b *forwardBatch) []error {
-	const perCommand = 32 // its length, ID, term and kind
-	request := append(make([]byte, 0, b.bytes+perCommand*len(b.commands)), methodForwardMany)
-	request = binary.AppendUvarint(binary.AppendUvarint(request, l.shardID), uint64(len(b.commands)))
-	var one []byte
-	for i := range b.commands {
-		one = b.commands[i].sent.Append(one[:0])
-		request = appendBytes(request, one)
-	}
-	errs := make([]error, len(b.commands))
-	r, err := l.roundTrip(ctx, false, request)
+func (l *remoteLeader) forwardMany(ctx context.Context, commands []forwarded) []error {
+	errs := make([]error, len(commands))
+	r, err := l.call(ctx, false, methodForwardMany, func(dst []byte) []byte {
+		return appendCommands(dst, len(commands), func(i int) *shard.Sent { return &commands[i].sent })
+	})
 	for err == nil && len(r.rest) > 0 {
 		if i, answer := r.uvarint(), r.bytes(); r.bad || i >= uint64(len(errs)) {
 			err = openOutcome(errMalformed)
@@ -182,15 +118,7 @@ func (l *remoteLeader) forwardMany(ctx context.Context, b *forwardBatch) []error
 
 // serveForwardMany is the leader's side of forwardMany. The response lists the index and the error of each failed command.
 func serveForwardMany(d *shard.Data, r *reader) action {
-	count := r.count(1)
-	if count > maxForwardCommands {
-		count, r.bad = 0, true
-	}
-	commands := list(r, count, func() shard.Sent {
-		s, err := shard.CutSent(r.bytes())
-		r.bad = r.bad || err != nil
-		return s
-	})
+	commands := cutCommands(r)
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
 		for i, err := range d.WriteForwardedBatch(ctx, commands) {
 			if err != nil {
@@ -199,4 +127,33 @@ func serveForwardMany(d *shard.Data, r *reader) action {
 		}
 		return dst, nil
 	}
+}
+
+// appendCommands encodes a batch of n commands.
+func appendCommands(dst []byte, n int, command func(i int) *shard.Sent) []byte {
+	const perCommand = 32 // its length, ID, term and kind
+	size := 0
+	for i := range n {
+		size += len(command(i).Request) + perCommand
+	}
+	dst = binary.AppendUvarint(slices.Grow(dst, size), uint64(n))
+	var one []byte
+	for i := range n {
+		one = command(i).Append(one[:0])
+		dst = appendBytes(dst, one)
+	}
+	return dst
+}
+
+// cutCommands reads what appendCommands wrote.
+func cutCommands(r *reader) []shard.Sent {
+	count := r.count(1)
+	if count > coalesce.MaxCommands {
+		count, r.bad = 0, true
+	}
+	return list(r, count, func() shard.Sent {
+		s, err := shard.CutSent(r.bytes())
+		r.bad = r.bad || err != nil
+		return s
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/coalesce"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -34,7 +35,7 @@ func TestForwardBatchResponses(t *testing.T) {
 		"truncated":    {ok(failed(0, raft.ErrNotLeader), []byte{1, 9}), unknown},
 	} {
 		l := remoteLeader{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
-		for i, err := range l.forwardMany(t.Context(), &forwardBatch{commands: make([]forwarded, len(tc.want))}) {
+		for i, err := range l.forwardMany(t.Context(), make([]forwarded, len(tc.want))) {
 			if !errors.Is(err, tc.want[i]) {
 				t.Errorf("%s: command %d got %v, want %v", name, i, err, tc.want[i])
 			}
@@ -51,8 +52,8 @@ func TestForwardBatchRequests(t *testing.T) {
 		request []byte
 		want    error
 	}{
-		"full":              {batch(maxForwardCommands, maxForwardCommands), nil},
-		"too many commands": {batch(maxForwardCommands+1, maxForwardCommands+1), errMalformed},
+		"full":              {batch(coalesce.MaxCommands, coalesce.MaxCommands), nil},
+		"too many commands": {batch(coalesce.MaxCommands+1, coalesce.MaxCommands+1), errMalformed},
 		"no count":          {nil, errMalformed},
 		"missing command":   {batch(2, 1), errMalformed},
 		"truncated command": {append(batch(2, 1), command[:4]...), errMalformed},
