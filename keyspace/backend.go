@@ -35,8 +35,9 @@ type Store interface {
 	// Divided reports whether the keys of a range lie on several shards.
 	Divided(key, end []byte) bool
 	router.Writer
-	// BatchShard returns the shard of a key, or false if Write would decline all grouped writes to it. It never waits.
-	BatchShard(key []byte) (shard uint64, ok bool)
+	// BatchShard returns the shard of a key, or 0 if Write would decline all grouped writes to it. local says that this node serves the
+	// shard from its own replica. It never waits.
+	BatchShard(key []byte) (shard uint64, local bool)
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.
 	RangeStream(ctx context.Context, r *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error)

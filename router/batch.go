@@ -84,7 +84,7 @@ const (
 	ForQuota    DeclinedError = "quota"    // a measurement of the store or a tenant
 	ForAlarm    DeclinedError = "alarm"    // the confirmation of an alarm, or the check for a rollback
 	ForThrottle DeclinedError = "throttle" // compaction to catch up
-	ForShard    DeclinedError = "shard"    // a leader, a replica on another node, or several shards
+	ForShard    DeclinedError = "shard"    // a leader, a read of a remote shard, or several shards
 	ForLease    DeclinedError = "lease"    // a lease's registration or permissions on another shard
 	ForRetry    DeclinedError = "retry"    // a key lock or a further attempt
 )

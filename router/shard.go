@@ -5,6 +5,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/lease"
@@ -67,6 +68,9 @@ type shardLeadership interface {
 type shardWriter interface {
 	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
 	call(ctx context.Context, fn func(context.Context, leader.Leader) error) error
+	// batchable reports whether a request suits a batch: as far as this node knows, the leader can queue it without contacting
+	// another shard.
+	batchable(request proto.Message) bool
 	// upTo calls fn with the leader, with retries, and then ensures that reads see the log index that fn returns. If the shard is
 	// frozen by then, it returns shard.ErrFrozen, because successors may already own the keys although the leader still leads.
 	upTo(ctx context.Context, fn func(context.Context, leader.Leader) (index uint64, err error)) error

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -87,6 +88,8 @@ func (s *localShard) knownLeader() (l leader.Leader, over context.Context, ok bo
 func (s *localShard) call(ctx context.Context, fn func(context.Context, leader.Leader) error) error {
 	return s.calls.Call(ctx, fn)
 }
+
+func (s *localShard) batchable(request proto.Message) bool { return s.Batchable(request) }
 
 func (s *localShard) upTo(ctx context.Context, fn func(context.Context, leader.Leader) (uint64, error)) error {
 	if err := s.calls.UpTo(ctx, fn); err != nil {

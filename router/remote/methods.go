@@ -54,11 +54,13 @@ const (
 	// methodProvider wraps a call of a data shard. Its response has the provider's status, the ID of the response's
 	// remaining pieces or 0, and the wrapped call's response or the first piece of it.
 	methodProvider byte = 48
-	// methodWrite and methodQuery are sent only inside methodProvider or methodMetered.
+	// methodWrite, methodQuery and methodWriteMany are sent only inside methodProvider or methodMetered.
 	methodWrite byte = 49
 	methodQuery byte = 50
 	// methodPiece fetches the next piece of a large response.
 	methodPiece byte = 51
+	// methodWriteMany is methodWrite for several small writes. It needs cluster version 17.
+	methodWriteMany byte = 52
 	// methodMetered is methodProvider for a response that the gateway must have room for. The request also has that room, the
 	// client and the urgency, and the response the size. If the room is too small, a provider does nothing and returns budget.ErrShort.
 	methodMetered byte = 90
@@ -128,11 +130,12 @@ var methods = [256]method{
 	methodFingerprint:        {data: serveFingerprint, anyReplica: true},
 	methodRenewBatch:         {data: serveRenewBatch},
 
-	methodProvider: providerMethod(methodProvider),
-	methodWrite:    {wrapped: serveWrite},
-	methodQuery:    {}, // ProviderServer.carryOut serves it from the local replica
-	methodPiece:    providerMethod(methodPiece),
-	methodMetered:  providerMethod(methodMetered),
+	methodProvider:  providerMethod(methodProvider),
+	methodWrite:     {wrapped: serveWrite},
+	methodQuery:     {}, // ProviderServer.carryOut serves it from the local replica
+	methodWriteMany: {}, // ProviderServer.carryOut serves it
+	methodPiece:     providerMethod(methodPiece),
+	methodMetered:   providerMethod(methodMetered),
 
 	methodMissed:         {node: (*Server).missed},
 	methodCloseRevisions: {node: (*Server).closeRevisions},

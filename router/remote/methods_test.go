@@ -50,6 +50,7 @@ var pinnedNumbers = map[string]int{
 	"methodWrite":              49,
 	"methodQuery":              50,
 	"methodPiece":              51,
+	"methodWriteMany":          52,
 	"methodTakeOver":           61,
 	"methodCommitBound":        70,
 	"methodForwardMany":        71,
@@ -124,7 +125,7 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 		names[number] = name
 	}
 	for number, m := range &methods {
-		served := m.node != nil || m.data != nil || m.wrapped != nil || number == int(methodQuery)
+		served := m.node != nil || m.data != nil || m.wrapped != nil || number == int(methodQuery) || number == int(methodWriteMany)
 		if name, declared := names[number]; served != declared {
 			t.Errorf("method %d %s: served %t, declared %t", number, name, served, declared)
 		}

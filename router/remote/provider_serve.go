@@ -134,6 +134,9 @@ func (s *ProviderServer) carryOut(ctx context.Context, shardID uint64, method by
 		}
 		return body, status, err
 	}
+	if method == methodWriteMany {
+		return s.writeMany(ctx, shardID, r)
+	}
 	call := s.methods[method].wrapped
 	if call == nil {
 		return nil, s.providing.Status(shardID), unknownMethod(method)
