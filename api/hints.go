@@ -5,19 +5,20 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/api/clientconn"
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 	"github.com/latchkey-db/latchkey/keyspace"
 )
 
-// hints tells clients that ask for it which node leads the shard of their request.
+// hints tells clients that ask for it which node they should call for the shard of their request.
 type hints struct {
 	routes Routes
 	gate   *keyspace.Gate
 }
 
-// addTrailer adds a hint to the trailer of a response if another node leads.
+// addTrailer adds a hint to the trailer of a response if it names another node.
 func (h hints) addTrailer(ctx context.Context, req any) {
 	if !leaderhint.Asked(ctx) {
 		return
@@ -35,7 +36,11 @@ func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 	if key == "" {
 		return leaderhint.Hint{}
 	}
-	node, start, end := h.routes.LeaderOfKey([]byte(key))
+	var conn string
+	if c := clientconn.OfCall(ctx); c != nil {
+		conn = c.Name()
+	}
+	node, start, end := h.routes.NodeForKey([]byte(key), conn)
 	if node == 0 {
 		return leaderhint.Hint{}
 	}

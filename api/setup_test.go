@@ -66,7 +66,7 @@ func (r routes) ShardsOfRange(key, _ []byte) []uint64 {
 	return []uint64{r.ofRange(key)}
 }
 
-func (r routes) LeaderOfKey([]byte) (node uint64, start, end []byte) {
+func (r routes) NodeForKey([]byte, string) (node uint64, start, end []byte) {
 	if r.panics {
 		panic("no map")
 	}

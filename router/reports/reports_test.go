@@ -127,7 +127,7 @@ func TestCPUCoversTheLastTenSeconds(t *testing.T) {
 		check("after one reading", CPU{})
 		process.Used += time.Minute
 		time.Sleep(rateWindow + Interval)
-		check("after a burst", CPU{Used: 0.25, Limit: 0.5})
+		check("after a burst", CPU{Used: 0.25, Limit: 0.5, Saturated: true})
 		r.Close()
 		time.Sleep(freshFor)
 		check("after the last report", CPU{})
