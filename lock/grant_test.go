@@ -2,12 +2,14 @@ package lock
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -67,6 +69,25 @@ func TestSessionLifeCountsFromBeforeTheCommand(t *testing.T) {
 		want := life(time.Now(), 60)
 		if g, err := e.Acquire(e.ctx(), &Request{Name: "l", Session: session.ID}); err != nil || g.Life != want {
 			e.t.Errorf("got %+v, %v; want %+v", g, err, want)
+		}
+	})
+}
+
+func TestNewLeasesAreOnTheShardOfTheirLock(t *testing.T) {
+	run(t, shardmap.FirstMap([][]byte{[]byte("m")}), func(e *env) {
+		for i := range 20 {
+			name := fmt.Sprintf("%c%d", "az"[i%2], i)
+			held, err := e.Lock(e.ctx(), []byte(name+"-lock"), 0)
+			check(e.t, err)
+			leader, err := e.Campaign(e.ctx(), []byte(name+"-election"), 0, nil)
+			check(e.t, err)
+			session, err := e.OpenSession(e.ctx(), time.Minute, name)
+			check(e.t, err)
+			for call, id := range map[string]int64{"Lock": held.Lease, "Campaign": leader.Lease, "OpenSession": session.ID} {
+				if got, want := e.router.ShardOfLease(id), e.router.ShardOfKey([]byte(name)); got != want {
+					e.t.Errorf("%s of %s: the lease is on shard %d, and the lock on shard %d", call, name, got, want)
+				}
+			}
 		}
 	})
 }

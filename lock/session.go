@@ -30,20 +30,29 @@ func (s *Service) OpenSession(ctx context.Context, ttl time.Duration, name strin
 	if ttl <= 0 || ttl > MaxTTL {
 		return nil, &FieldError{"ttl_ms", "must be above 0 and at most ten years"}
 	}
+	var near string
+	if name != "" {
+		near = prefixOf([]byte(name))
+	}
 	began := s.now()
+	resp, err := s.grantNear(ctx, near, seconds(ttl))
+	if err != nil {
+		return nil, err
+	}
+	return &Session{life(began, resp.TTL), resp.ID}, nil
+}
+
+// grantNear grants a lease on the shard of a key, or on any shard if the key is empty. ttl is in seconds.
+func (s *Service) grantNear(ctx context.Context, key string, ttl int64) (*pb.LeaseGrantResponse, error) {
 	for {
-		r := &pb.LeaseGrantRequest{TTL: seconds(ttl)}
-		if name != "" {
-			r.ID = s.store.LeaseNear([]byte(prefixOf([]byte(name))))
+		r := &pb.LeaseGrantRequest{TTL: ttl}
+		if key != "" {
+			r.ID = s.store.LeaseNear([]byte(key))
 		}
 		resp, err := s.store.LeaseGrant(ctx, r, router.WithinQuota)
-		if r.ID != 0 && errors.Is(err, lease.ErrExists) {
-			continue
+		if r.ID == 0 || !errors.Is(err, lease.ErrExists) {
+			return resp, err
 		}
-		if err != nil {
-			return nil, err
-		}
-		return &Session{life(began, resp.TTL), resp.ID}, nil
 	}
 }
 
