@@ -59,7 +59,7 @@ func (s *Service) Report(ctx context.Context, q Query) (*latchkeyv1.UsageReport,
 		}
 	}
 	if !q.WritesOnly && len(q.Prefix) == 0 {
-		report.Splits = s.adviseSplits(ctx, q.Limit, up)
+		report.Splits = s.adviseSplits(q.Limit, up)
 	}
 	slices.Sort(report.Warnings)
 	return report, nil

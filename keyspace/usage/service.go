@@ -13,7 +13,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -36,7 +35,6 @@ var (
 // Store is implemented by *mvcc.Store.
 type Store interface {
 	ScanSizes(span keys.Span, visit func(key []byte, size int64, live bool), pause func() error) error
-	View() *mvcc.View
 }
 
 // Shard is an active data shard.
@@ -105,9 +103,6 @@ type request struct {
 	Prefix []byte
 	Window time.Duration
 	Shard  uint64
-	// SplitKey asks instead to check that key against the locks of Shard. Release 1.2 ignores it, so Window is set too,
-	// which spares such a node the scan.
-	SplitKey []byte `json:",omitempty"`
 }
 
 // Serve handles the request of another node.
@@ -139,7 +134,7 @@ func (s *Service) ask(ctx context.Context, node uint64, r request) (*latchkeyv1.
 }
 
 func (s *Service) measure(ctx context.Context, r request) (*latchkeyv1.UsageReport, error) {
-	if r.Window > 0 && r.SplitKey == nil {
+	if r.Window > 0 {
 		return s.Writes.recent(time.Now(), r.Prefix, r.Window), nil
 	}
 	if err := s.acquire(ctx, s.scanning); err != nil {
@@ -149,9 +144,6 @@ func (s *Service) measure(ctx context.Context, r request) (*latchkeyv1.UsageRepo
 	store, led := s.c.Replica(r.Shard)
 	if store == nil {
 		return nil, errNoReplica
-	}
-	if r.SplitKey != nil {
-		return checkSplit(ctx, store, r.SplitKey, s.stopped)
 	}
 	live, history := newTable(reportNames), newTable(reportNames)
 	err := store.ScanSizes(spanOf(r.Prefix), func(key []byte, size int64, current bool) {

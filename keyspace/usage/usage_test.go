@@ -19,11 +19,7 @@ import (
 var hour = Query{Window: time.Hour, Limit: 2}
 
 // slowStore has one key, and a scan of it works for a second.
-type slowStore struct {
-	Store
-
-	scans atomic.Int32
-}
+type slowStore struct{ scans atomic.Int32 }
 
 func (s *slowStore) ScanSizes(_ keys.Span, visit func([]byte, int64, bool), pause func() error) error {
 	defer s.scans.Add(-1)

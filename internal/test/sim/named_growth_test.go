@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -100,6 +101,35 @@ func TestLockLoadSpreadsOverNineNodes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The lock "jobs" is idle while the writes are sampled. Every key that divides the load would divide its queue.
+func TestAutomaticSplitSparesAnIdleLock(t *testing.T) {
+	driven(t, 6, nil, func(c *cluster) {
+		member := c.node(1).member
+		session, err := member.Locks.OpenSession(c.ctx, time.Hour, "jobs")
+		if err == nil {
+			_, err = member.Locks.Campaign(c.ctx, []byte("jobs"), session.ID, nil)
+		}
+		if err != nil {
+			c.tb.Fatal(err)
+		}
+		c.setPlacement(func(p *system.PlacementRecord) { p.Auto, p.SplitLoad, p.Window = true, growthCycles, 2 })
+		stop := c.startLockCycles(doCycle)
+		defer stop()
+		c.awaitPlacement("the leader names the lock", func(s *system.State) bool {
+			ranges := s.Map.Ranges()
+			if len(ranges) > 1 {
+				c.tb.Fatalf("the shard was split at %q", ranges[1].Keys.Start)
+			}
+			report, _ := member.Board.Shard(ranges[0].Shard)
+			return strings.Contains(report.Advice.Obstacle, `the lock "jobs"`)
+		})
+		if err := member.Locks.CloseSession(c.ctx, session.ID); err != nil {
+			c.tb.Fatal(err)
+		}
+		c.awaitPlacement("the shard is split", func(s *system.State) bool { return len(s.Map.Ranges()) > 1 })
+	})
 }
 
 // startLockCycles starts growthCycles cycles per second on 90 locks, and checks that none has two holders.

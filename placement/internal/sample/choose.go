@@ -120,11 +120,19 @@ func confirm(sample []interval, cuts []reports.Cut) (confirmed []reports.Cut) {
 	return confirmed
 }
 
-// candidates are the keys that one sample proposes, and the next one has to confirm.
+// candidates are the keys that one sample proposes.
 type candidates struct {
 	// key is the best-balanced one. If it is nil, so are the cuts.
 	key  []byte
 	cuts []reports.Cut
+}
+
+func propose(sample []interval) (c candidates) {
+	c.key = choose(sample)
+	if c.key != nil {
+		c.cuts = chooseCuts(sample)
+	}
+	return c
 }
 
 // advise checks the candidates of the previous sample against a new one, and returns those of the new one.
@@ -136,10 +144,7 @@ func advise(sample []interval, previous candidates) (a reports.Advice, next cand
 		}
 	}
 	a.UnnamedGrants = grants / float64(len(sample))
-	next.key = choose(sample)
-	if next.key != nil {
-		next.cuts = chooseCuts(sample)
-	}
+	next = propose(sample)
 	switch hot, isLock := hottest(sample); {
 	case next.key == nil && hot != nil:
 		a.Hot, a.HotIsLock = hot, isLock

@@ -138,8 +138,8 @@ func (s *interval) bounded() interval {
 	return b
 }
 
-// sizeKey returns the key that divides a shard's current data best, or nil.
-func sizeKey(d *shard.Data) []byte {
+// sizeKeys returns the keys that divide a shard's current data.
+func sizeKeys(d *shard.Data) candidates {
 	view, get := d.Store().View(), contentsOf(d).get
 	defer view.Close()
 	var sample []interval
@@ -150,5 +150,5 @@ func sizeKey(d *shard.Data) []byte {
 		s.weight = float64(size)
 		sample = append(sample, s.bounded())
 	})
-	return choose(sample)
+	return propose(sample)
 }

@@ -1,5 +1,6 @@
 // Package sample finds split keys. A shard's leader samples its write requests in rounds, chooses a key from
-// one round and confirms it in the next. While automatic sharding is off, it samples only loaded shards, for latchkey usage.
+// one round and confirms it in the next. It reports a key only after checking it against the shard's stored locks.
+// While automatic sharding is off, it samples only loaded shards, for latchkey usage.
 package sample
 
 import (
@@ -11,6 +12,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
@@ -42,12 +45,17 @@ func New(board *reports.Board) *Sampler {
 type tapped struct {
 	data  *shard.Data
 	round atomic.Pointer[round]
-	// candidates are the keys to confirm in the current round, and advice the result of the last one.
+	// candidates are the keys to confirm in the current round, and load the result of the last one.
 	candidates candidates
-	advice     reports.Advice
-	// sizeKey was chosen at sizedAt.
-	sizeKey []byte
+	load       reports.Advice
+	// size was chosen at sizedAt.
+	size    candidates
 	sizedAt time.Time
+	// unchecked says that load or size has changed since the last check began. check is nil unless one is running.
+	unchecked bool
+	check     *lockCheck
+	// advice is the result of the last complete check.
+	advice reports.Advice
 }
 
 // round is a uniform sample of the requests since it began.
@@ -93,7 +101,10 @@ func (s *Sampler) Advise(state *system.State, led map[uint64]*shard.Data) map[ui
 		if s.shards[id] == nil {
 			s.shards[id] = tap(d)
 		}
-		advice[id] = s.shards[id].advise(state.Placement.WithDefaults())
+		t := s.shards[id]
+		t.sample(state.Placement.WithDefaults())
+		t.checkLocks(state.Map, id)
+		advice[id] = t.advice
 	}
 	return advice
 }
@@ -110,8 +121,8 @@ func tap(d *shard.Data) *tapped {
 	return t
 }
 
-// advise ends the round after half a window, so that a key is confirmed when the shard's load is known.
-func (t *tapped) advise(settings system.PlacementRecord) reports.Advice {
+// sample ends the round after half a window, so that a key is confirmed when the shard's load is known.
+func (t *tapped) sample(settings system.PlacementRecord) {
 	window, r := time.Duration(settings.Window)*time.Second, t.round.Load()
 	switch age := time.Since(r.began); {
 	case age >= window/2 && r.seen.Load() >= minSample:
@@ -120,18 +131,41 @@ func (t *tapped) advise(settings system.PlacementRecord) reports.Advice {
 		kept := slices.Clone(r.kept) // a write that still sees this round must not wait for the analysis
 		r.mu.Unlock()
 		if len(kept) > 0 {
-			t.advice, t.candidates = advise(kept, t.candidates)
+			t.load, t.candidates = advise(kept, t.candidates)
+			t.unchecked = true
 		}
 	case age >= maxRoundWindows*window:
 		t.round.Store(&round{began: time.Now()})
-		t.advice, t.candidates = reports.Advice{Obstacle: "it has too few requests to sample"}, candidates{}
+		t.load, t.candidates = reports.Advice{Obstacle: "it has too few requests to sample"}, candidates{}
+		t.unchecked = true
 	}
 	if t.data.Store().Size()+t.data.LeaseSize() <= settings.SplitBytes {
-		t.sizeKey, t.sizedAt = nil, time.Time{}
+		t.unchecked = t.unchecked || t.size.key != nil
+		t.size, t.sizedAt = candidates{}, time.Time{}
 	} else if time.Since(t.sizedAt) >= window {
-		t.sizeKey, t.sizedAt = sizeKey(t.data), time.Now()
+		t.size, t.sizedAt = sizeKeys(t.data), time.Now()
+		t.unchecked = true
 	}
-	advice := t.advice
-	advice.SizeKey = t.sizeKey
-	return advice
+}
+
+// checkLocks takes one step in checking the sampled keys, and makes them the advice after the last step.
+func (t *tapped) checkLocks(m shardmap.Map, shardID uint64) {
+	if t.check == nil && t.unchecked {
+		var own keys.Span
+		for _, r := range m.Ranges() {
+			if r.Shard == shardID {
+				own = r.Keys
+			}
+		}
+		t.check, t.unchecked = newLockCheck(own, t.load, t.size), false
+	}
+	if t.check == nil {
+		return
+	}
+	view := t.data.Store().View()
+	defer view.Close()
+	done := t.check.step(view)
+	if done {
+		t.advice, t.check = t.check.advice(), nil
+	}
 }
