@@ -33,20 +33,25 @@ type oldCluster struct {
 	old, now string
 }
 
+// startOldCluster starts three nodes with two shards, for a parallel test.
 func startOldCluster(t *testing.T, r release, args ...string) *oldCluster {
 	t.Helper()
-	c := &oldCluster{t: t, dir: t.TempDir(), old: r.server(t)}
+	old := r.server(t)
 	t.Parallel()
+	return startCluster(t, old, faults.Options{Nodes: 3, Later: 1, Args: append(args, "--initial-splits=m", "--initial-cluster-token=secret")})
+}
+
+func startCluster(t *testing.T, old string, o faults.Options) *oldCluster {
+	t.Helper()
+	c := &oldCluster{t: t, dir: t.TempDir(), old: old}
 	var err error
 	c.now, err = harness.Server()
 	succeed(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
 	c.ctx = ctx
-	c.Cluster, err = faults.New(faults.Options{
-		Binary: filepath.Join(c.dir, "program"), Nodes: 3, Later: 1, Dir: c.dir,
-		Args: append(args, "--initial-splits=m", "--initial-cluster-token=secret"),
-	})
+	o.Binary, o.Dir = filepath.Join(c.dir, "program"), c.dir
+	c.Cluster, err = faults.New(o)
 	succeed(t, err)
 	t.Cleanup(func() {
 		succeed(t, c.Close())

@@ -4,9 +4,6 @@ package upgrade
 
 import (
 	"context"
-	"os"
-	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,7 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
-	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -25,145 +21,113 @@ const versionMetric = "latchkey_cluster_version"
 // acknowledged write is lost, no renewed lease ends, no watch misses an event and no lock has two holders. The cluster
 // version rises only after the last node has been replaced.
 func TestUpgradeNodeByNode(t *testing.T) {
-	before := latestRelease.server(t)
-	now, err := harness.Server()
-	if err != nil {
-		t.Fatal(err)
-	}
-	const shards = 4
-	dir := t.TempDir()
-	// A node that runs keeps its program; one that is started takes that of the moment.
-	program := filepath.Join(dir, "program")
-	use := func(bin string) {
-		t.Helper()
-		if err := os.RemoveAll(program); err != nil {
-			t.Fatal(err)
+	r := startRolling(t, faults.Options{Nodes: 3, Later: 1, Args: []string{"--initial-splits", faults.Splits(4)}})
+	finish := r.startLoad(
+		faults.NewChains(r.report, 6, r.clients),
+		faults.NewLeases(r.report, 4, 6, 25*time.Second, r.clients),
+		faults.NewMutexes(r.report, 3, r.clients),
+	)
+	r.upgrade(func(int) {
+		// Nodes of both versions lead, and hand over.
+		for range r.Nodes {
+			r.moveLeader(func(leader int) int { return (leader + 1) % len(r.Nodes) })
 		}
-		if err := os.Symlink(bin, program); err != nil {
-			t.Fatal(err)
-		}
-	}
-	use(before)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	c, err := faults.New(faults.Options{Binary: program, Nodes: 3, Later: 1, Dir: dir, Args: []string{"--initial-splits", faults.Splits(shards)}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			for _, n := range slices.Concat(c.Nodes, c.Later) {
-				t.Logf("log of %s:\n%s", n.Name, n.Log())
-			}
-		}
-	}()
-	if err := c.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
-	clients, done, err := faults.DialEach(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = done() }() // the nodes are gone
+	})
+	succeed(t, r.Join(r.ctx, r.clients[0], r.Later[0], false))
+	busy(r.ctx, t, r.report)
+	succeed(t, r.Leave(r.ctx, r.clients[0], r.Nodes[2]))
+	succeed(t, r.Join(r.ctx, r.clients[0], r.Nodes[2], false))
+	busy(r.ctx, t, r.report)
+	finish()
+}
 
-	made := version(ctx, t, c.Nodes[0])
-	report := &faults.Report{}
-	workloads := []faults.Workload{
-		faults.NewChains(report, 6, clients),
-		faults.NewLeases(report, 4, 6, 25*time.Second, clients),
-		faults.NewMutexes(report, 3, clients),
-	}
-	work, stop := context.WithCancel(ctx)
-	defer stop()
+// rolling is a cluster of the latest release that is upgraded under load.
+type rolling struct {
+	*oldCluster
+
+	// clients has a client of each node.
+	clients []*clientv3.Client
+	report  *faults.Report
+}
+
+func startRolling(t *testing.T, o faults.Options) *rolling {
+	t.Helper()
+	r := &rolling{oldCluster: startCluster(t, latestRelease.server(t), o), report: new(faults.Report)}
+	clients, done, err := faults.DialEach(r.Cluster)
+	succeed(t, err)
+	t.Cleanup(func() { _ = done() }) // some nodes may be gone
+	r.clients = clients
+	return r
+}
+
+// startLoad runs workloads until finish, which checks their results and compares the replicas.
+func (r *rolling) startLoad(workloads ...faults.Workload) (finish func()) {
+	work, stop := context.WithCancel(r.ctx)
 	var wg sync.WaitGroup
 	for _, w := range workloads {
 		wg.Go(func() { w.Run(work) })
 	}
-	busy(ctx, t, report)
-	locks := &heldLocks{t: t, clients: clients}
-	locks.check(ctx, len(c.Nodes))
-	use(now)
-	for i, n := range c.Nodes {
-		if _, err := n.Terminate(); err != nil {
-			t.Fatal(err)
+	r.t.Cleanup(func() {
+		stop()
+		for _, v := range r.report.Violations() {
+			r.t.Error(v)
 		}
-		if err := n.Launch(); err != nil {
-			t.Fatal(err)
+	})
+	return func() {
+		stop()
+		wg.Wait()
+		for _, w := range workloads {
+			w.Check(r.ctx)
 		}
-		if i < len(c.Nodes)-1 {
-			if err := n.AwaitHealthy(ctx); err != nil {
-				t.Fatal(err)
-			}
-			if v := version(ctx, t, n); v != made {
-				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(c.Nodes), v, made)
-			}
-			locks.check(ctx, len(c.Nodes))
-			locks.checkMinimum(ctx, len(c.Nodes))
-			// Nodes of both versions lead, and hand over.
-			for range c.Nodes {
-				moveLeader(ctx, t, c, clients)
-			}
-		}
-		busy(ctx, t, report)
+		succeed(r.t, faults.Compare(r.ctx, r.report, r.clients))
+		r.t.Logf("%d operations", r.report.Operations.Load())
 	}
-	if err := c.AwaitHealthy(ctx); err != nil {
-		t.Fatal(err)
-	}
-	for _, n := range c.Nodes {
-		for version(ctx, t, n) != system.Version {
-			select {
-			case <-time.After(20 * time.Millisecond):
-			case <-ctx.Done():
-				t.Fatalf("%s: the cluster version does not become %v", n.Name, system.Version)
-			}
-		}
-	}
-	busy(ctx, t, report)
-	locks.check(ctx, len(c.Nodes))
-	locks.checkMinimum(ctx, len(c.Nodes))
-	locks.release(ctx)
-	if err := c.Join(ctx, clients[0], c.Later[0], false); err != nil {
-		t.Fatal(err)
-	}
-	busy(ctx, t, report)
-	if err := c.Leave(ctx, clients[0], c.Nodes[2]); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Join(ctx, clients[0], c.Nodes[2], false); err != nil {
-		t.Fatal(err)
-	}
-	busy(ctx, t, report)
-	stop()
-	wg.Wait()
-	for _, w := range workloads {
-		w.Check(ctx)
-	}
-	if err := faults.Compare(ctx, report, clients); err != nil {
-		t.Error(err)
-	}
-	for _, v := range report.Violations() {
-		t.Error(v)
-	}
-	t.Logf("cluster version %v, then %v; operations=%d", made, system.Version, report.Operations.Load())
 }
 
-// moveLeader has the node that leads the system shard hand over to the next.
-func moveLeader(ctx context.Context, t *testing.T, c *faults.Cluster, clients []*clientv3.Client) {
+// upgrade replaces the nodes in order, and waits for the new cluster version. It calls mixed after each node but the
+// last, with the number of upgraded nodes.
+func (r *rolling) upgrade(mixed func(upgraded int)) {
+	ctx, t := r.ctx, r.t
+	busy(ctx, t, r.report)
+	locks := &heldLocks{t: t, clients: r.clients}
+	locks.check(ctx, len(r.Nodes))
+	for i, n := range r.Nodes {
+		_, err := n.Terminate()
+		succeed(t, err)
+		r.launch(r.now, n)
+		if i < len(r.Nodes)-1 {
+			succeed(t, n.AwaitHealthy(ctx))
+			if v := version(ctx, t, n); v != latestVersion {
+				t.Errorf("with %d of %d nodes upgraded the cluster version is %v, was %v", i+1, len(r.Nodes), v, latestVersion)
+			}
+			locks.check(ctx, len(r.Nodes))
+			locks.checkMinimum(ctx, len(r.Nodes))
+			mixed(i + 1)
+		}
+		busy(ctx, t, r.report)
+	}
+	r.awaitVersion(system.Version, r.Nodes...)
+	busy(ctx, t, r.report)
+	locks.check(ctx, len(r.Nodes))
+	locks.checkMinimum(ctx, len(r.Nodes))
+	locks.release(ctx)
+}
+
+// moveLeader transfers the leadership of the system shard. successor chooses among the indexes of the nodes.
+func (r *rolling) moveLeader(successor func(leader int) int) {
+	ctx, t, clients := r.ctx, r.t, r.clients
 	t.Helper()
 	for {
 		ids, leader := make([]uint64, len(clients)), -1
 		for i, client := range clients {
-			if s, err := client.Status(ctx, c.Nodes[i].Client); err == nil {
+			if s, err := client.Status(ctx, r.Nodes[i].Client); err == nil {
 				if ids[i] = s.Header.MemberId; s.Leader == ids[i] {
 					leader = i
 				}
 			}
 		}
 		if leader >= 0 {
-			if to := ids[(leader+1)%len(ids)]; to != 0 {
+			if to := ids[successor(leader)]; to != 0 {
 				if _, err := clients[leader].MoveLeader(ctx, to); err == nil {
 					return
 				}
