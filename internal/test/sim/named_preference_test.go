@@ -132,6 +132,19 @@ func TestPreferenceUndoesMoveLeaderAfterAProbation(t *testing.T) {
 	})
 }
 
+// The target campaigns, but only node 1 can win an election.
+func TestMoveLeaderFailsIfAnotherNodeIsElected(t *testing.T) {
+	preferring(t, []string{"b"}, func(c *cluster) {
+		time.Sleep(2 * time.Second)
+		c.net.setDecide(func(l link, system bool, m *raftpb.Message) fate {
+			return fate{lose: system && l.to != 1 && (m.Type == raftpb.RequestVoteResp || m.Type == raftpb.RequestPreVoteResp)}
+		})
+		if c.node(3).member.Placement.MoveLeaders(c.ctx, 2) {
+			t.Error("the move to node 2 succeeded, although that node cannot be elected")
+		}
+	})
+}
+
 // A preferred standby gains a vote, leads only the shards that it holds, and gives them up when it is drained.
 func TestPreferenceUnderAFactorAndACap(t *testing.T) {
 	o := options{seed: testenv.Seed(t), splits: []string{"b"}, snapshotEntries: never, tick: liveTick, members: 6, factor: 3, driver: true}

@@ -80,7 +80,8 @@ func (p *Policy) Move(ctx context.Context, node uint64) bool {
 			p.offer(ctx, r, node)
 		}
 	}
-	return p.offer(ctx, p.c.System, node)
+	moved := p.offer(ctx, p.c.System, node)
+	return moved && p.leader(p.c.System) == node // if the target loses its election, a third node can win the next
 }
 
 // handOver transfers one leadership to the best successor that takes it.
