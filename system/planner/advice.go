@@ -14,6 +14,8 @@ const (
 	// lease has one grant in three or four requests.
 	manyGrants = 0.1
 
+	stillMeasuring = "placement is still measuring the load"
+
 	addCommand = "etcdctl member add NAME --peer-urls=URL"
 	setCommand = "latchkey placement set"
 )
@@ -67,17 +69,13 @@ func (p *planning) leftoverAdvice() string {
 	if large < 0 {
 		return ""
 	}
-	shards := 0
-	for _, s := range p.shards {
-		shards += rank(s.copyset == large)
-	}
 	// A node that holds every shard of its group carries as much as without the leftover nodes.
 	size := len(p.Copysets[large])
-	if shards*(size-p.Factor) >= size {
+	if p.shardsOn(large)*(size-p.Factor) >= size {
 		return ""
 	}
-	return fmt.Sprintf("%d nodes form only %s of %d, and the rest add no capacity for shards. Another group needs %s more. For each, run: %s",
-		len(p.usable), count(len(p.Copysets), "group"), p.Factor, count(2*p.Factor-size, "node"), addCommand)
+	return fmt.Sprintf("%d nodes form only %s of %d, and the rest add no capacity for shards. Another group needs %s. For each, run: %s",
+		len(p.usable), count(len(p.Copysets), "group"), p.Factor, count(2*p.Factor-size, "more node"), addCommand)
 }
 
 // spreadAdvice covers the groups that stay empty, or that share a high load unevenly, although no step is left.
@@ -87,15 +85,34 @@ func (p *planning) spreadAdvice() string {
 	}
 	var empty []uint64
 	for i, set := range p.Copysets {
-		if !slices.ContainsFunc(p.shards, func(s *placed) bool { return s.copyset == i }) {
+		if p.shardsOn(i) == 0 {
 			empty = append(empty, set...)
 		}
 	}
 	switch {
 	case len(empty) > 0:
-		return "no shard is on " + p.names(empty) + ", because " + p.whyUneven()
+		return "no shard is on " + p.names(empty) + ", because " + cmp.Or(p.whyUnmoved(false), p.whyUneven())
 	case p.load >= p.SplitLoad && p.uneven() && !p.measuring():
 		return "the groups share the load unevenly, because " + p.whyUneven()
+	}
+	return ""
+}
+
+// whyUnmoved returns what holds back a shard that shares its copyset, or "". A recent move of placement counts only if
+// recent is set, because it keeps no shard from an empty copyset.
+func (p *planning) whyUnmoved(recent bool) string {
+	for _, s := range p.shards {
+		switch {
+		case p.shardsOn(s.copyset) == 1:
+		case p.measuring():
+			return stillMeasuring
+		case s.pinned():
+			return fmt.Sprintf("you have moved shard %d, and placement leaves it alone for %v after that move", s.ID, p.RecentFor)
+		case s.Move.Backoff:
+			return fmt.Sprintf("the last move of shard %d was cancelled, and placement waits before it retries", s.ID)
+		case recent && s.Move.Recent && s.Move.From != 0 && p.copysetOf(s.Move.From) != s.copyset:
+			return fmt.Sprintf("shard %d has left %s, and does not return there for %v after that move", s.ID, p.Name(s.Move.From), p.RecentFor)
+		}
 	}
 	return ""
 }
@@ -107,11 +124,11 @@ func (p *planning) whyUneven() string {
 	case !p.Auto:
 		return fmt.Sprintf("automatic sharding is off. To split shards that take at least %.0f writes/s, run: %s --auto-shard on", p.SplitLoad, setCommand)
 	case p.measuring():
-		return "placement is still measuring the load"
+		return stillMeasuring
 	case p.load < 1:
 		return fmt.Sprintf("the cluster is idle. Placement splits a shard that takes at least %.0f writes/s", p.SplitLoad)
 	case len(straddling) == 0:
-		return "no split or move would help now. A shard that has just moved, or that you have moved, stays for 30 windows"
+		return cmp.Or(p.whyUnmoved(true), "no split or move would gain enough to be worth its cost")
 	}
 	s := slices.MaxFunc(straddling, func(a, b *placed) int { return cmp.Compare(a.Load, b.Load) })
 	switch {
@@ -157,6 +174,9 @@ func (p *planning) voterAdvice() string {
 	if survived(limit) < survived(voters) {
 		text += fmt.Sprintf(" With %d voters, the system shard survives the loss of only %s at once instead of %d.",
 			limit, count(survived(limit), "voter"), survived(voters))
+	} else {
+		text += fmt.Sprintf(" With %d voters, it needs %d, and the system shard still survives the loss of %s at once.",
+			limit, limit/2+1, count(survived(limit), "voter"))
 	}
 	return fmt.Sprintf("%s To make writes cheaper, run: %s --system-voters %d", text, setCommand, limit)
 }

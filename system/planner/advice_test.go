@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+	"time"
 )
 
 func TestAdvice(t *testing.T) {
@@ -32,9 +33,9 @@ func TestAdvice(t *testing.T) {
 		}},
 		{"no factor on four nodes", cluster(4, a), noFactor, []string{`than 3\. To spread the load, add 2 nodes for a second group, and run`}},
 		{"a high factor", cluster(7, []uint64{1, 2, 3, 4, 5}), func(c *Cluster) { c.Factor, c.Auto = 5, true }, []string{
-			`^a lower replication.* only 1 node instead of 2\. .*--replication-factor 3$`, `^7 nodes form only 1 group of 5.* 3 nodes more`,
+			`^a lower replication.* only 1 node instead of 2\. .*--replication-factor 3$`, `^7 nodes form only 1 group of 5.* 3 more nodes`,
 		}},
-		{"too few nodes", cluster(5, a), nil, []string{`^5 nodes form only 1 group of 3.* 1 node more\. .*etcdctl member add`}},
+		{"too few nodes", cluster(5, a), nil, []string{`^5 nodes form only 1 group of 3.* 1 more node\. .*etcdctl member add`}},
 		{"leftover nodes that take shards", cluster(5, a, []uint64{1, 4, 5}, []uint64{2, 3, 4}), nil, nil},
 		{"a learner", cluster(4, a), func(c *Cluster) { c.Nodes[3].Eligible = false }, []string{`^n4 is a learner.*etcdctl member promote 4$`}},
 		{"no automatic sharding", cluster(6, a), nil, []string{`^no shard is on n4,n5,n6, because automatic sharding is off.*--auto-shard on$`}},
@@ -49,9 +50,17 @@ func TestAdvice(t *testing.T) {
 		{"an uneven load", cluster(6, a, b), func(c *Cluster) { c.loaded(9000, 1000); c.Auto, c.SystemVoters = false, 3 }, []string{
 			`^the groups share the load unevenly, because automatic sharding is off`,
 		}},
+		{"an operator's moves", cluster(6, a, a), func(c *Cluster) {
+			c.SystemVoters, c.RecentFor = 3, 30*time.Minute
+			c.Shards[0].Move, c.Shards[1].Move = Move{From: 4, To: 1, Manual: true, Recent: true}, Move{From: 4, To: 1, Manual: true, Recent: true}
+		}, []string{`^no shard is on n4,n5,n6, because you have moved shard 2, .* for 30m0s after`}},
+		{"cancelled moves", cluster(6, a, a), func(c *Cluster) {
+			c.SystemVoters = 3
+			c.Shards[0].Move, c.Shards[1].Move = Move{From: 1, To: 4, Cancelled: true, Backoff: true}, Move{From: 1, To: 4, Cancelled: true, Backoff: true}
+		}, []string{`because the last move of shard 2 was cancelled`}},
 		{"all is well", cluster(9, a, b, c), func(c *Cluster) { c.loaded(900, 900, 900); c.SystemVoters = 5 }, nil},
 		{"all members vote", cluster(9, a, b, c), nil, []string{`^all 9 members vote.* only 2 voters at once instead of 4\. .*--system-voters 5$`}},
-		{"a cap that costs nothing", cluster(6, a, b), nil, []string{`needs 4 of them\. To make`}},
+		{"a cap that costs nothing", cluster(6, a, b), nil, []string{`needs 4 of them\. With 5 voters, it needs 3, .* still survives the loss of 2 voters at once\. To make`}},
 		{"a lease for each lock", cluster(6, a, b), func(c *Cluster) {
 			c.loaded(900, 900)
 			c.SystemVoters, c.Shards[0].UnnamedGrants = 3, 0.3

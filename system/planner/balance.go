@@ -25,6 +25,36 @@ func gain(from, to, lost, gained float64) float64 {
 	return g
 }
 
+// turnBack sends each shard that is between copysets to a closer one, unless going on serves a merge or the balance.
+// Its latest move may have been a repair, or have been planned for other copysets.
+func (p *planning) turnBack() {
+	for turned := true; turned; {
+		turned = false
+		for _, s := range p.shards {
+			if s.merging || s.pinned() {
+				continue
+			}
+			for i, set := range p.Copysets {
+				closer := min(overlap(s.after(), set), p.Factor) > overlap(s.after(), p.Copysets[s.copyset])
+				if closer && p.hasRoom(i, s) {
+					p.assign(s, i)
+					turned = true
+				}
+			}
+		}
+	}
+}
+
+// hasRoom reports whether the balance is no worse with a shard on another copyset than on its own.
+func (p *planning) hasRoom(copyset int, s *placed) bool {
+	if p.shardsOn(copyset) == 0 {
+		return true
+	}
+	// Half the margin of a move for balance keeps noise from turning one back.
+	added := s.weight * float64(p.Factor) / float64(len(p.Copysets[copyset]))
+	return !p.measuring() && p.shardsOn(s.copyset) > 1 && p.level(copyset)+added-p.level(s.copyset) < minGain/2*added
+}
+
 // balance changes the targets of shards to even out first the copysets and then the nodes of the large one.
 func (p *planning) balance() {
 	if p.measuring() {
@@ -46,11 +76,8 @@ func (s *placed) movable() bool {
 // balanceCopysets moves the shard to another copyset that gains most, and reports whether there is one.
 func (p *planning) balanceCopysets() bool {
 	shards, levels := make([]int, len(p.Copysets)), make([]float64, len(p.Copysets))
-	for _, s := range p.shards {
-		shards[s.copyset]++
-	}
 	for i := range levels {
-		levels[i] = p.level(i)
+		shards[i], levels[i] = p.shardsOn(i), p.level(i)
 	}
 	var best *placed
 	var copyset int
@@ -66,7 +93,7 @@ func (p *planning) balanceCopysets() bool {
 				// A few shards cannot use all nodes of a large copyset, so its level hides what an empty one gains.
 				g = max(g, min(s.weight, p.weight[slices.MaxFunc(s.target, p.byWeight)]-s.weight))
 			}
-			if g > most && !slices.ContainsFunc(set, s.reverses) {
+			if g > most && (shards[i] == 0 || !slices.ContainsFunc(set, s.reverses)) {
 				best, copyset, most = s, i, g
 			}
 		}
@@ -76,6 +103,9 @@ func (p *planning) balanceCopysets() bool {
 	}
 	best.reason = fmt.Sprintf("the group %s carries %.0f%% less per node than %s",
 		p.names(p.Copysets[copyset]), 100*(1-levels[copyset]/levels[best.copyset]), p.names(p.Copysets[best.copyset]))
+	if shards[copyset] == 0 {
+		best.reason = fmt.Sprintf("the group %s has no shard", p.names(p.Copysets[copyset]))
+	}
 	p.assign(best, copyset)
 	return true
 }
@@ -105,6 +135,9 @@ func (p *planning) balanceNodes() bool {
 		return false
 	}
 	best.reason = fmt.Sprintf("%s carries %.0f%% less than %s", p.Name(to), 100*(1-p.weight[to]/p.weight[from]), p.Name(from))
+	if !slices.ContainsFunc(p.shards, func(s *placed) bool { return slices.Contains(s.target, to) }) {
+		best.reason = p.Name(to) + " has no replica"
+	}
 	p.retarget(best, replaced(best.target, from, to))
 	return true
 }

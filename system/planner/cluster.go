@@ -8,6 +8,7 @@ package planner
 import (
 	"slices"
 	"strconv"
+	"time"
 )
 
 // Cluster is the planner's input.
@@ -22,6 +23,8 @@ type Cluster struct {
 	Auto       bool
 	SplitLoad  float64
 	SplitBytes int64
+	// RecentFor is how long a move stays Recent. Only the advice uses it.
+	RecentFor time.Duration
 
 	// Nodes are ordered by ID, and Shards by key.
 	Nodes  []Node

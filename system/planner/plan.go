@@ -106,6 +106,7 @@ func Make(c *Cluster) Plan {
 	next := p.mergeable()
 	if placing {
 		p.colocate(next)
+		p.turnBack()
 		p.balance()
 		p.moveReplicas()
 	}

@@ -114,9 +114,9 @@ func TestPlans(t *testing.T) {
 		{"a zone repair does not wait", cluster(4, a), func(c *Cluster) { c.zones("aabc"); c.Settled = false }, []string{"move 2 2>4: *more zones$"}},
 		{"too few zones", cluster(3, a), func(c *Cluster) { c.zones("aab") }, []string{"the shards on n1,n2,n3 lose their quorum"}},
 		{"alignment", cluster(6, a, b, []uint64{1, 2, 4}), nil, []string{"move 4 4>3: the shard belongs on the group n1,n2,n3$"}},
-		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the group n4,n5,n6 carries 100% less*n1,n2,n3$"}},
+		{"new nodes are filled", cluster(6, a, a), nil, []string{"move 2 2>4: the group n4,n5,n6 has no shard$"}},
 		{"new nodes wait for stable members", cluster(6, a, a), func(c *Cluster) { c.Settled = false }, []string{"move 2*| the members"}},
-		{"a leftover node", cluster(4, a, a), nil, []string{"move 2 1>4: n4 carries 100% less than n1$"}},
+		{"a leftover node", cluster(4, a, a), nil, []string{"move 2 1>4: n4 has no replica$"}},
 		{"a half-moved shard goes on", cluster(6, a, []uint64{1, 3, 4}), func(c *Cluster) {
 			c.Previous, c.Shards[1].Move = two, Move{From: 2, To: 4, Recent: true}
 		}, []string{"move 3 3>5"}},
@@ -125,9 +125,17 @@ func TestPlans(t *testing.T) {
 		}, nil},
 		{"a small imbalance moves nothing", cluster(6, a, a, b, b), func(c *Cluster) { c.loaded(900, 700, 600, 700); c.Auto = false }, nil},
 		{"load moves a shard", cluster(6, a, a, b, b), func(c *Cluster) { c.loaded(900, 900, 0, 0); c.Auto = false }, []string{"move 2 2>4", "move 4 5>1"}},
-		{"no reversal", cluster(6, a, a), func(c *Cluster) {
-			c.Shards[0].Move, c.Shards[1].Move = Move{From: 4, To: 1, Recent: true}, Move{From: 5, To: 1, Recent: true}
+		{"no reversal", cluster(6, a, a, a, b), func(c *Cluster) {
+			for i := range 3 {
+				c.Shards[i].Move = Move{From: 4, To: 1, Recent: true}
+			}
 		}, nil},
+		{"a move to an empty group may reverse", cluster(6, a, a), func(c *Cluster) {
+			c.Shards[0].Move, c.Shards[1].Move = Move{From: 4, To: 1, Recent: true}, Move{From: 5, To: 1, Recent: true}
+		}, []string{"move 2 *has no shard$"}},
+		{"a repair is undone when the node returns", cluster(6, []uint64{1, 4, 6}, []uint64{3, 4, 5}), func(c *Cluster) {
+			c.Shards[1].Move = Move{From: 2, To: 4, Recent: true}
+		}, []string{"move 3 4>2: the shard belongs on the group n2,n3,n5$"}},
 		{
 			"a repair may reverse", cluster(4, a), func(c *Cluster) { c.Shards[0].Move = Move{From: 4, To: 1, Recent: true}; c.down(1, true) },
 			[]string{"move 2 1>4: n1 is dead$"},
@@ -155,6 +163,7 @@ func TestPlans(t *testing.T) {
 			[]string{"move 2", "split 3*| replicas are moving"},
 		},
 		{"one shard per group", cluster(6, a, b), func(c *Cluster) { c.loaded(9000, 7000) }, nil},
+		{"a dead node bars no split for new nodes", cluster(9, a), func(c *Cluster) { c.loaded(9000); c.down(9, true) }, []string{"split 2 at m"}},
 		{"no split for leftover nodes", cluster(5, a), func(c *Cluster) { c.loaded(9000) }, nil},
 		{"a third for three groups", cluster(9, a), func(c *Cluster) {
 			c.loaded(9000)

@@ -26,7 +26,7 @@ func (p *planning) chooseTargets() {
 // closestCopysets returns the copysets that a shard is closest to.
 func (p *planning) closestCopysets(s *placed) (closest []int) {
 	storing := s.after()
-	// A shard changes its copyset one replica at a time. Its latest move shows the direction.
+	// A shard changes its copyset one replica at a time. Its latest move suggests the direction, which turnBack checks.
 	if from, to := p.copysetOf(s.Move.From), p.copysetOf(s.Move.To); !s.Move.Cancelled && !s.Move.Manual &&
 		from >= 0 && to >= 0 && from != to && slices.Contains(storing, s.Move.To) {
 		return []int{to}
@@ -46,6 +46,14 @@ func (p *planning) closestCopysets(s *placed) (closest []int) {
 // copysetOf returns the index of a node's copyset, or -1.
 func (p *planning) copysetOf(node uint64) int {
 	return slices.IndexFunc(p.Copysets, func(set []uint64) bool { return slices.Contains(set, node) })
+}
+
+// shardsOn counts the shards that are assigned to a copyset.
+func (p *planning) shardsOn(copyset int) (count int) {
+	for _, s := range p.shards {
+		count += rank(s.copyset == copyset)
+	}
+	return count
 }
 
 // level returns the average weight on the nodes of a copyset.
@@ -199,6 +207,6 @@ func (p *planning) align(s *placed) (step Step, needed bool) {
 		step.Reason = "the shard belongs on the group " + p.names(p.Copysets[s.copyset])
 	}
 	step.Wait = cmp.Or(when(!urgent || p.Resharding, p.unsettled()), p.unhealthy(s.Shard), when(s.Move.Backoff, "its last move was cancelled recently"),
-		when(s.reverses(step.To) && !spreads, "the step would reverse a recent move"))
+		when(s.merging && s.reverses(step.To) && !spreads, "the step would reverse a recent move"))
 	return step, true
 }

@@ -65,13 +65,24 @@ func (p *planning) split() (step Step, source *placed) {
 	return step, source
 }
 
+// awaitsCopyset reports whether dead members cost the cluster a copyset, and the shards suffice for all copysets. A split
+// for load would then have to be undone once these members return or are replaced.
+func (p *planning) awaitsCopyset() bool {
+	var eligible int
+	for _, n := range p.Nodes {
+		eligible += rank(n.Eligible)
+	}
+	full := eligible / max(p.Factor, 1)
+	return full > len(p.Copysets) && len(p.shards) >= full
+}
+
 // overloaded returns why a split of a shard's load adds capacity, or "" if it does not. The key is nil if none is known
 // that helps.
 func (p *planning) overloaded(s *placed) (key []byte, reason string) {
 	if !s.Measured {
 		return nil, ""
 	}
-	if s.Load >= p.SplitLoad && (s.oversized || p.uneven()) && p.straddles(s) {
+	if s.Load >= p.SplitLoad && (s.oversized || p.uneven()) && p.straddles(s) && !p.awaitsCopyset() {
 		key = p.bestCut(s)
 		reason = fmt.Sprintf("the shard takes %.0f of %.0f writes/s, and %d groups of nodes can share them", s.Load, p.load, len(p.Copysets))
 	}

@@ -11,21 +11,24 @@ import (
 func eachSeed(t *testing.T, nodes int, loads []float64, test func(m *model)) {
 	t.Helper()
 	for seed := range uint64(30) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			m := &model{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), nextID: 100}
-			var storing [][]uint64
-			for i := range loads {
-				first := uint64(i%(nodes/3)*3 + 1)
-				storing = append(storing, []uint64{first, first + 1, first + 2})
-			}
-			m.Cluster = cluster(nodes, storing...)
-			m.loaded(loads...)
-			for i := range m.Shards {
-				m.Shards[i].Cuts = m.sample()
-			}
-			test(m)
-		})
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { test(loadedModel(t, seed, nodes, loads)) })
 	}
+}
+
+func loadedModel(t *testing.T, seed uint64, nodes int, loads []float64) *model {
+	t.Helper()
+	m := &model{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), nextID: 100}
+	var storing [][]uint64
+	for i := range loads {
+		first := uint64(i%(nodes/3)*3 + 1)
+		storing = append(storing, []uint64{first, first + 1, first + 2})
+	}
+	m.Cluster = cluster(nodes, storing...)
+	m.loaded(loads...)
+	for i := range m.Shards {
+		m.Shards[i].Cuts = m.sample()
+	}
+	return m
 }
 
 // resize adds nodes or drains the last ones.
