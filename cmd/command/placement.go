@@ -161,9 +161,13 @@ func (p *placer) change(ctx context.Context, send func(context.Context) (*placem
 }
 
 func (p *placer) set(ctx context.Context, _ []string) (*placementStatus, error) {
-	return p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
+	status, err := p.change(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return p.calls.SetPlacement(ctx, &p.settings, anySize)
 	})
+	if factor := p.settings.GetReplicationFactor(); err == nil && (factor == 1 || factor == 2) {
+		p.note(fmt.Sprintf("warning: with a replication factor of %d, a shard does not survive the loss of any of its nodes; use 3 or more to tolerate a failure", factor))
+	}
+	return status, err
 }
 
 func (p *placer) undrain(ctx context.Context, args []string) (*placementStatus, error) {

@@ -99,6 +99,7 @@ func (p *placer) showStatus(status *placementStatus) {
 		p.showSteps(status.GetRunning(), nil)
 	}
 	p.showProblems(status)
+	p.showAdvice(status)
 }
 
 func (p *placer) showPlan(status *placementStatus) {
@@ -107,7 +108,17 @@ func (p *placer) showPlan(status *placementStatus) {
 	} else {
 		p.showSteps(status.GetRunning(), status.GetPlan())
 	}
+	if holdups := describeHoldups(status); len(holdups) > 0 {
+		p.section()
+		for _, line := range holdups {
+			p.out.row(line)
+		}
+	}
 	p.showProblems(status)
+	p.showAdvice(status)
+}
+
+func (p *placer) showAdvice(status *placementStatus) {
 	for _, advice := range status.GetAdvice() {
 		p.section()
 		p.out.row("Capacity: " + advice)

@@ -64,8 +64,9 @@ const moveHelp = `
 
 FROM and TO are names or hexadecimal member IDs. The cluster must have a
 replication factor. The command lists the shards when the move has finished, and
-the move continues if the command is interrupted. For the next 30 windows,
-placement moves the shard only for a repair.`
+the move continues if the command is interrupted. For the next 30 minutes (30
+times --window of latchkey placement set), placement moves the shard only for a
+repair.`
 
 func shardCommand(s Streams) *cobra.Command {
 	s = s.synchronized()

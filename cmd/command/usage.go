@@ -92,7 +92,7 @@ func (u *usageRanker) run(ctx context.Context, s Streams) error {
 	title := fmt.Sprint("Writes in the last ", time.Duration(report.GetWindowSeconds())*time.Second)
 	u.ranking(title, "PREFIX", "WRITES", report.GetWrites())
 	u.ranking(title+", by user", "USER", "WRITES", report.GetUsers())
-	u.showSplits(report.GetSplits())
+	u.showSplits(report.GetSplits(), u.splitsItself(ctx, latchkeyv1.NewPlacementClient(etcd.ActiveConnection()), report.GetSplits()))
 	err = u.out.flush()
 	for _, warning := range report.GetWarnings() {
 		u.note("warning: " + escape(warning))

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"encoding/hex"
 	"regexp"
 	"runtime"
@@ -12,9 +13,20 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
-// showSplits prints each shard's split key or the reason against one, and then a command for each key. One command for
-// all would fail for shards on different nodes.
-func (u *usageRanker) showSplits(splits []*latchkeyv1.SplitAdvice) {
+// splitsItself reports whether automatic sharding is known to be on. It asks only if there is a key to split at.
+func (u *usageRanker) splitsItself(ctx context.Context, calls latchkeyv1.PlacementClient, splits []*latchkeyv1.SplitAdvice) bool {
+	if !slices.ContainsFunc(splits, func(s *latchkeyv1.SplitAdvice) bool { return len(s.GetKey()) > 0 }) {
+		return false
+	}
+	status, err := request(ctx, &u.connection, func(ctx context.Context) (*placementStatus, error) {
+		return calls.GetPlacement(ctx, new(latchkeyv1.GetPlacementRequest), anySize)
+	})
+	return err == nil && status.GetSettings().GetAutoShard()
+}
+
+// showSplits prints each shard's split key or the reason against one. Unless sharding is automatic, it then prints a
+// command for each key. One command for all would fail for shards on different nodes.
+func (u *usageRanker) showSplits(splits []*latchkeyv1.SplitAdvice, automatic bool) {
 	if len(splits) == 0 {
 		return
 	}
@@ -33,7 +45,12 @@ func (u *usageRanker) showSplits(splits []*latchkeyv1.SplitAdvice) {
 		return
 	}
 	u.out.row()
-	u.out.row("A split usually adds capacity only if the new shard moves to other nodes; see latchkey placement plan. To split, run:")
+	if automatic {
+		u.out.row("Automatic sharding is on, so placement splits a shard by itself if that helps; see latchkey placement plan.")
+		return
+	}
+	u.out.row("A split helps only if a group of nodes has no shard, or if the shard keeps a core busy; see latchkey placement plan.")
+	u.out.row("Otherwise it lowers the throughput, and placement never undoes it. If one of the two applies, run:")
 	for _, command := range commands {
 		u.out.row("  " + command)
 	}

@@ -44,7 +44,7 @@ func TestSplitCommandsCanBePasted(t *testing.T) {
 	}
 }
 
-// Automatic sharding is off. The lock is idle while the writes are sampled, so only the store reveals it.
+// The lock is idle while the writes are sampled, so only the store reveals it.
 func TestUsageSuggestsASplitKeyOutsideLocks(t *testing.T) {
 	t.Parallel()
 	n := startLiveNode(t)
@@ -80,6 +80,9 @@ func TestUsageSuggestsASplitKeyOutsideLocks(t *testing.T) {
 	await("usage", `none: its writes lie among the keys of the lock "jobs"`)
 	await("placement status", `WRITE LATENCY\n2 .* [\d.]+ ms\n`)
 	n.must(nil, mutex.Unlock(t.Context()))
-	match := await("usage", `\n  latchkey (shard split (jobs/\d+))\n`)
+	n.run("placement set --auto-shard on", 0, "on")
+	await("usage", `jobs/\d+"?\n\nAutomatic sharding is on, .*\n$`)
+	n.run("placement set --auto-shard off", 0, "off")
+	match := await("usage", `A split helps only if .*\n.*\n  latchkey (shard split (jobs/\d+))\n`)
 	n.run(match[1], 0, `"`+match[2]+`"`)
 }

@@ -24,7 +24,7 @@ func TestImpossiblePlacementRequestsChangeNothing(t *testing.T) {
 	a := shardAdmin{harness.Serve(t, patient), t}
 	a.run(1, "set a replication factor first", "placement", "drain", "default")
 	a.run(1, "set a replication factor first", "move", "2", "default", "default")
-	a.run(0, `Replication factor: +1\n`, "placement", "set", "--replication-factor", "1")
+	a.run(0, `warning: .* a shard does not survive the loss (?s:.*)Replication factor: +1\n`, "placement", "set", "--replication-factor", "1")
 	for _, tc := range []struct {
 		path, body string
 		code       int
