@@ -47,7 +47,7 @@ func (h *hinting) hints(t *testing.T, self uint64) []uint64 {
 			t.Fatal(err)
 		}
 	}
-	var d dataShard = r.routes().shards[two[0].Shard]
+	d := r.routes().shards[two[0].Shard]
 	if self == 1 {
 		d = leading{d}
 	}

@@ -14,7 +14,7 @@ func (s sized) Size() int { return int(s) }
 
 // sender keeps each batch open until it is full or gathered is closed, and in flight until its context ends.
 type sender struct {
-	ctx      context.Context //nolint:containedctx // the test's
+	ctx      context.Context
 	stopped  error
 	gathered chan struct{}
 	sent     chan sent
