@@ -55,7 +55,7 @@ func parse(args []string, out io.Writer) (o options, err error) {
 	etcd := f.String("etcd", "", "`path` of etcd; by default it is built")
 	f.IntVar(&o.rounds, "rounds", 3, "`number` of rounds")
 	f.DurationVar(&o.duration, "for", 7*time.Second, "how long to measure each workload")
-	f.DurationVar(&o.warmup, "warmup", 2*time.Second, "how long each workload runs before")
+	f.DurationVar(&o.warmup, "warmup", 4*time.Second, "how long each workload runs before")
 	f.Float64Var(&o.cores, "cap", 0.07, "`cores` that each node may use, in addition to those of an idle node")
 	f.DurationVar(&o.period, "period", 15*time.Millisecond, "`interval` in which the kernel enforces the cap")
 	f.StringVar(&o.cgroup, "cgroup", "", "`directory` to create the nodes' cgroups in; by default the root of the CPU controller")
