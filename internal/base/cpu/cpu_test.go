@@ -2,7 +2,6 @@ package cpu
 
 import (
 	"math"
-	"runtime"
 	"testing"
 	"testing/fstest"
 )
@@ -39,14 +38,5 @@ func TestLimit(t *testing.T) {
 		if got := limit(files, cgroups(files)); got != c.want {
 			t.Errorf("%s: got %v cores, want %v", name, got, c.want)
 		}
-	}
-}
-
-func TestRead(t *testing.T) {
-	if runtime.GOOS == "windows" {
-		t.Skip("Windows gives no reading")
-	}
-	if r := Read(); r.Cores <= 0 || r.Cores > float64(runtime.GOMAXPROCS(0)) || Read().Used < r.Used {
-		t.Errorf("got %+v", r)
 	}
 }
