@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 	"testing"
@@ -128,8 +129,13 @@ func (l locked) want() map[string]any {
 func TestLockWithoutLease(t *testing.T) {
 	r := start(t, nil)
 	l := r.takeLock(t.Context(), "l", 0)
-	diff(t, locked{key: "l/5eed", token: 2}.want(), l.want())
-	resp, err := r.lease.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: drawnLease, Keys: true})
+	leases, err := r.lease.LeaseLeases(t.Context(), new(pb.LeaseLeasesRequest))
+	if err != nil || len(leases.GetLeases()) != 1 {
+		t.Fatalf("the leases are %v: %v", leases, err)
+	}
+	id := leases.GetLeases()[0].GetID()
+	diff(t, locked{key: fmt.Sprintf("l/%x", id), token: 2}.want(), l.want())
+	resp, err := r.lease.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: id, Keys: true})
 	check(t, err)
 	if resp.GetGrantedTTL() != 60 || len(resp.GetKeys()) != 1 {
 		t.Errorf("the lock's lease: %v", resp)
