@@ -1,6 +1,7 @@
 package reports
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -108,13 +109,13 @@ func TestRatesCoverTheLastTenSeconds(t *testing.T) {
 func TestCPUCoversTheLastTenSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Board
-		process := cpu.Reading{Used: time.Hour, Cores: 0.5}
+		var used atomic.Int64
+		used.Store(int64(time.Hour))
 		r := Start(Config{
 			Self: 1, Board: &b, State: func() *system.State { return new(system.State) },
 			Replicas: func() map[uint64]*shard.Data { return nil },
 			CPU: func() cpu.Reading {
-				process.Used += Interval / 4
-				return process
+				return cpu.Reading{Used: time.Duration(used.Add(int64(Interval / 4))), Cores: 0.5}
 			},
 		})
 		check := func(when string, want CPU) {
@@ -125,7 +126,7 @@ func TestCPUCoversTheLastTenSeconds(t *testing.T) {
 			}
 		}
 		check("after one reading", CPU{})
-		process.Used += time.Minute
+		used.Add(int64(time.Minute))
 		time.Sleep(rateWindow + Interval)
 		check("after a burst", CPU{Used: 0.25, Limit: 0.5, Saturated: true})
 		r.Close()
