@@ -15,8 +15,8 @@ test("the cluster page follows shards, load, quota and alarms", async (t) => {
   const [small, large] = await blocks.evaluateAll((items) => items.map((item) => item.offsetWidth));
   assert.ok(large > 2 * small, `widths ${small} and ${large}`);
   await eventually(async () => {
-    await node.call("/v3/kv/range", { key: base64("a") });
-    return blocks.first().evaluate((item) => item.style.getPropertyValue("--load") > 0);
+    await node.call("/v3/kv/put", { key: base64("z") });
+    return blocks.last().evaluate((item) => item.style.getPropertyValue("--load") > 0);
   }, true);
 
   await node.call("/api/v1/shards/split", { keys: ["<b>x</b>"] });
