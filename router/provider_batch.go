@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -42,7 +41,7 @@ func (h servingReplica) writeCheap(ctx context.Context, l leader.Leader, command
 	v.Close()
 	// A follower forwards a lone command in a call that may wait, which would delay the response for the declined ones.
 	if len(chosen) == 0 || len(chosen) == 1 && len(commands) > 1 {
-		return slices.Repeat([]raft.Outcome{{Err: raft.ErrWouldWait}}, len(commands))
+		return leader.FailAll(commands, raft.ErrWouldWait)
 	}
 	results := l.WriteBatch(ctx, chosen, nil)
 	for i := range outcomes {

@@ -34,12 +34,17 @@ type Leader interface {
 	CompactTo(ctx context.Context, rev int64) error
 }
 
+// FailAll returns the outcomes of a batch whose commands all have the same error.
+func FailAll(commands []shard.Sent, err error) []raft.Outcome {
+	return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+}
+
 // Unbatched is embedded by a Leader that takes only single writes and renewals.
 type Unbatched struct{}
 
 // WriteBatch proposes nothing.
 func (Unbatched) WriteBatch(_ context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
-	return slices.Repeat([]raft.Outcome{{Err: raft.ErrWouldWait}}, len(commands))
+	return FailAll(commands, raft.ErrWouldWait)
 }
 
 // RenewBatch renews nothing.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/coalesce"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -54,7 +55,7 @@ func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Precondition, 
 func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
 	e, err := l.data.Replica().Expect(len(commands))
 	if err != nil {
-		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+		return leader.FailAll(commands, err)
 	}
 	joined, err := l.forwarder.Add(forwardTarget{l.data, l.node}, (*forwardSender)(l), len(commands), func(i int) forwarded {
 		s := commands[i]
@@ -64,7 +65,7 @@ func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ 
 	defer func() { joined.Leave(ctx.Err() != nil) }()
 	if err != nil {
 		e.Forget()
-		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+		return leader.FailAll(commands, err)
 	}
 	return e.Await(ctx)
 }

@@ -2,9 +2,9 @@ package remote
 
 import (
 	"context"
-	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
@@ -15,11 +15,11 @@ func (h *remoteProvider) WriteMany(ctx context.Context, commands []shard.Sent) [
 		return appendCommands(dst, len(commands), func(i int) *shard.Sent { return &commands[i] })
 	})
 	if err != nil {
-		return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
+		return leader.FailAll(commands, err)
 	}
 	outcomes := list(&r, len(commands), func() raft.Outcome { return outcomeOf(r.bytes()) })
 	if r.done() != nil {
-		return slices.Repeat([]raft.Outcome{{Err: openOutcome(errMalformed)}}, len(commands))
+		return leader.FailAll(commands, openOutcome(errMalformed))
 	}
 	return outcomes
 }
