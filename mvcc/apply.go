@@ -241,24 +241,29 @@ func (w *Writer) put(req *pb.PutRequest, resp *pb.PutResponse) error {
 			resp.PrevKv = kv
 		}
 	}
-	it := &item{lease: req.Lease, create: w.commandRev, version: 1, key: req.Key}
+	h := header{lease: req.Lease, create: w.commandRev, version: 1}
 	var oldLease int64
 	if old != nil {
-		it.key, it.create, it.version = old.key, old.create, old.version+1
+		h.create, h.version = old.create, old.version+1
 		oldLease = old.lease
 		if req.IgnoreLease {
-			it.lease = old.lease
+			h.lease = old.lease
 		}
 	}
-	if err := w.write(it, old, value); err != nil {
+	inline := inlineValue
+	if w.mayBeYoung(old, len(req.Key)+len(value)) {
+		inline = maxYoungBytes
+	}
+	it := w.newVersion(h, req.Key, value, inline)
+	if err := w.write(it, old); err != nil {
 		return err
 	}
 	if oldLease != it.lease {
 		if oldLease != 0 {
-			w.leases.Detach(oldLease, it.key)
+			w.leases.Detach(oldLease, it.key())
 		}
 		if it.lease != 0 {
-			w.leases.Attach(it.lease, it.key)
+			w.leases.Attach(it.lease, it.lastingKey())
 		}
 	}
 	if resp != nil {
@@ -300,11 +305,11 @@ func (w *Writer) deleteRange(req *pb.DeleteRangeRequest, resp *pb.DeleteRangeRes
 
 // deleteKey writes a tombstone for the key whose current version is old, and detaches the key from its lease.
 func (w *Writer) deleteKey(old *item) error {
-	if err := w.write(&item{key: old.key, dead: true}, old, nil); err != nil {
+	if err := w.write(newItem(header{dead: true}, old.key(), nil), old); err != nil {
 		return err
 	}
 	if old.lease != 0 {
-		w.leases.Detach(old.lease, old.key)
+		w.leases.Detach(old.lease, old.key())
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (v *View) attachedAt(ctx context.Context, lease int64, now [][]byte) (list 
 		if err != nil {
 			return nil, fmt.Errorf("read past of %q: %w", key, err)
 		}
-		if then.rec.lease == lease {
+		if then.lease == lease {
 			attached[string(key)] = struct{}{}
 		} else {
 			delete(attached, string(key))

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -18,10 +19,10 @@ func (c *catchUp) run(j *journal) error {
 	}
 	scan := journalScan{span: c.w.span, from: c.from, to: c.to, maxWork: work * journalPerRecord / 2}
 	err := j.scan(&scan, func(change *journalChange) bool {
-		it := cloned(change.version())
-		l := lookup{key: it.key, at: it.stamp()}
+		v := change.version()
+		l := lookup{key: bytes.Clone(v.key), at: v.stamp()}
 		// buildEvent fails only if its callback does, and this one cannot.
-		_ = c.buildEvent(&l, it, func() (*item, error) { return cloned(change.created()), nil })
+		_ = c.buildEvent(&l, v, func() (version, error) { return *change.created(), nil })
 		c.journaled, c.revs, c.bytes = append(c.journaled, l), c.revs+1, c.bytes+l.size
 		return c.revs < maxCatchUpRevs/2 && c.bytes < room/2
 	})

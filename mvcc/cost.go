@@ -44,7 +44,7 @@ func responseSize(req *pb.RangeRequest, items []*item) (size int64) {
 		items = items[:req.Limit]
 	}
 	for _, it := range items {
-		size += int64(len(it.key)) + kvOverhead
+		size += int64(it.keyLen) + kvOverhead
 		if values {
 			size += int64(it.size)
 		}

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -46,8 +47,7 @@ func (r *reader) firstCreated(dir []byte, req *pb.RangeRequest) []*item {
 
 // nextDirectory returns the first directory at or after from that begins with prefix and directly contains a key.
 func (r *reader) nextDirectory(prefix, from []byte) (dir []byte, ok bool) {
-	r.creation = creation{key: from, dir: len(from), create: math.MinInt64}
-	r.creations.Ascend(&r.creation, func(b *creation) bool {
+	r.creations.Ascend(r.probe.creationAt(from, math.MinInt64), func(b *item) bool {
 		dir = b.directory()
 		return false
 	})
@@ -65,7 +65,7 @@ type creationCollector struct {
 }
 
 // offer inserts b's key into best if it qualifies. It reports whether the scan of b's directory should continue.
-func (c *creationCollector) offer(b *creation) bool {
+func (c *creationCollector) offer(b *item) bool {
 	if c.req.MinCreateRevision != 0 && b.create < c.req.MinCreateRevision {
 		return !c.desc
 	}
@@ -76,7 +76,7 @@ func (c *creationCollector) offer(b *creation) bool {
 		// A descending scan visits equal create revisions in descending key order, so the next may still qualify.
 		return c.desc && b.create == c.best[c.want-1].create
 	}
-	it := c.r.get(b.key)
+	it := c.r.get(b.key())
 	if it == nil || filtered(c.req, it) {
 		return true
 	}
@@ -93,30 +93,27 @@ func (c *creationCollector) offer(b *creation) bool {
 }
 
 // precedes reports whether b comes before it in the order of the request.
-func (c *creationCollector) precedes(b *creation, it *item) bool {
+func (c *creationCollector) precedes(b *item, it *item) bool {
 	if b.create != it.create {
 		return b.create < it.create != c.desc
 	}
-	return bytes.Compare(b.key, it.key) < 0
+	return bytes.Compare(b.key(), it.key()) < 0
 }
 
 func (c *creationCollector) ascend(dir []byte) {
-	c.r.creation = creation{key: dir, dir: len(dir), create: math.MinInt64}
-	if c.req.MinCreateRevision != 0 {
-		c.r.creation.create = c.req.MinCreateRevision
-	}
-	c.r.creations.Ascend(&c.r.creation, func(b *creation) bool {
+	from := cmp.Or(c.req.MinCreateRevision, math.MinInt64)
+	c.r.creations.Ascend(c.r.probe.creationAt(dir, from), func(b *item) bool {
 		return bytes.Equal(b.directory(), dir) && c.offer(b)
 	})
 }
 
 func (c *creationCollector) descend(dir []byte) {
 	// Start the descending scan just above the highest create revision that the request allows.
-	c.r.creation = creation{key: dir, dir: len(dir), create: math.MaxInt64}
+	from := int64(math.MaxInt64)
 	if m := c.req.MaxCreateRevision; m != 0 && m != math.MaxInt64 {
-		c.r.creation.create = m + 1
+		from = m + 1
 	}
-	c.r.creations.Descend(&c.r.creation, func(b *creation) bool {
+	c.r.creations.Descend(c.r.probe.creationAt(dir, from), func(b *item) bool {
 		if c.req.MaxCreateRevision != 0 && b.create > c.req.MaxCreateRevision {
 			return true
 		}

@@ -97,7 +97,7 @@ func checkCreations(t *testing.T, e *env) {
 			continue
 		}
 		below++
-		if _, ok := c.tree.Get(newCreation(&item{key: kv.Key, create: kv.CreateRevision})); !ok {
+		if _, ok := c.tree.Get(newItem(header{create: kv.CreateRevision}, kv.Key, nil)); !ok {
 			t.Errorf("no creation of %s", kv.Key)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 
 // leasedChild reports whether the key, which must begin with dir, has a lease and is not in a subdirectory.
 func (it *item) leasedChild(dir []byte) bool {
-	return it.lease != 0 && bytes.IndexByte(it.key[len(dir):], '/') < 0
+	return it.lease != 0 && bytes.IndexByte(it.key()[len(dir):], '/') < 0
 }
 
 // OnlyLeasedChildren makes Range return only leased keys directly under dir. Later requests must stay within dir. The
@@ -45,8 +45,9 @@ func (r *reader) omitValues(ctx context.Context, items []*item) error {
 				continue
 			}
 		}
-		items[i] = new(*it)
-		items[i].value, items[i].size = nil, 0
+		h := it.header
+		h.size = 0
+		items[i] = newItem(h, it.key(), nil)
 	}
 	return nil
 }
@@ -85,8 +86,7 @@ func (w *Writer) EachLeasedChild(dir []byte, after, before int64, fn func(*mvccp
 			return err
 		}
 	}
-	w.probe.key = dir
-	w.cur.AscendHint(&w.probe, func(it *item) bool { return bytes.HasPrefix(it.key, dir) && visit(it) }, &w.hint)
+	w.cur.AscendHint(w.probe.of(dir), func(it *item) bool { return bytes.HasPrefix(it.key(), dir) && visit(it) }, &w.hint)
 	return err
 }
 
@@ -95,10 +95,10 @@ const longDirectory = 128
 
 // createdAfter returns, in key order, the keys directly under dir that were created after a revision.
 func (r *reader) createdAfter(dir []byte, after int64) (created [][]byte) {
-	r.creations.Ascend(&creation{key: dir, dir: len(dir), create: after}, func(c *creation) bool {
+	r.creations.Ascend(r.probe.creationAt(dir, after), func(c *item) bool {
 		inside := bytes.Equal(c.directory(), dir)
 		if inside && c.create > after {
-			created = append(created, c.key)
+			created = append(created, c.key())
 		}
 		return inside
 	})

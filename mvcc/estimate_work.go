@@ -42,7 +42,7 @@ func (w *work) add(n int64) error {
 
 // valueWork returns the work of loading and comparing or copying a version's value.
 func valueWork(it *item) int64 {
-	if _, ok := inMemory(it); ok {
+	if it.loaded {
 		return 0
 	}
 	return storageWork + int64(it.size)/bytesPerWork
@@ -120,9 +120,9 @@ func (w *work) past(ctx context.Context, span keys.Span) error {
 	defer w.r.turn.Release()
 	var stopped error
 	n := 0
-	err := w.r.scanPast(ctx, span, math.MaxInt64, func(v *pastVersion) bool {
+	err := w.r.scanPast(ctx, span, math.MaxInt64, func(v *version) bool {
 		n++
-		stopped = w.visit(ctx, n, storageWork+int64(len(v.rec.value))/bytesPerWork)
+		stopped = w.visit(ctx, n, storageWork+int64(v.size)/bytesPerWork)
 		return stopped == nil
 	})
 	return cmp.Or(err, stopped)

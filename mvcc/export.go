@@ -48,8 +48,8 @@ func (e *Export) Keys(ctx context.Context, emit func(*reshardcmd.Version) error)
 	for from, n := []byte(nil), exportStep; n == exportStep && compact > 0; {
 		n = 0
 		var failed error
-		err := e.v.eachPastOrDead(ctx, keys.Span{Start: from}, compact, func(v *pastVersion) bool {
-			if !v.rec.dead && v.at.rev < compact {
+		err := e.v.eachPastOrDead(ctx, keys.Span{Start: from}, compact, func(v *version) bool {
+			if !v.dead && v.mod < compact {
 				copied := exported(v)
 				copied.Compacted = true
 				failed = emit(copied)
@@ -92,26 +92,26 @@ func (e *Export) History(ctx context.Context, emit func(*reshardcmd.Version) err
 
 // step emits whole revisions, up to revision end or about exportStep changes.
 func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err error) {
-	var journaled []*item
+	var journaled []*reshardcmd.Version
 	scan := journalScan{from: e.next, to: end, maxWork: exportStep / journalPerRecord}
 	err = e.v.s.state.Load().journal.scan(&scan, func(c *journalChange) bool {
-		journaled = append(journaled, cloned(c.version()))
+		journaled = append(journaled, exported(c.version()))
 		return true
 	})
 	if err != nil {
 		return err
 	}
 	emitBelow := func(rev int64) (err error) {
-		for ; err == nil && len(journaled) > 0 && journaled[0].mod < rev; journaled = journaled[1:] {
-			err = emit(exportedChange(journaled[0]))
+		for ; err == nil && len(journaled) > 0 && journaled[0].GetRevision() < rev; journaled = journaled[1:] {
+			err = emit(journaled[0])
 		}
 		return err
 	}
-	err = e.stepRecords(scan.from-1, func(it *item) error {
-		if err := emitBelow(it.mod); err != nil || len(journaled) > 0 && journaled[0].mod == it.mod {
+	err = e.stepRecords(scan.from-1, func(v *version) error {
+		if err := emitBelow(v.mod); err != nil || len(journaled) > 0 && journaled[0].GetRevision() == v.mod {
 			return err // a promoted creation is in both the journal and the history index; emit it once
 		}
-		return emit(exportedChange(it))
+		return emit(exported(v))
 	})
 	if err != nil {
 		return err
@@ -120,7 +120,7 @@ func (e *Export) step(end int64, emit func(*reshardcmd.Version) error) (err erro
 }
 
 // stepRecords is the part of step that reads the history index. It advances e.next.
-func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
+func (e *Export) stepRecords(end int64, emit func(*version) error) (err error) {
 	r := &e.v.reader
 	h, err := openHistory(r.db, r.layout, stamp{rev: e.next}, end)
 	if err != nil {
@@ -142,16 +142,16 @@ func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
 			}
 			rev, byKey = h.at.rev, e.byKey
 		}
-		it, err := c.version(bytes.Clone(h.key), h.at)
+		v, err := c.version(h.key, h.at)
 		if err != nil {
 			return fmt.Errorf("read %q at %d: %w", h.key, rev, err)
 		}
 		// Every shard deletes a lease's keys at the same sub-revisions. Renumber them to keep them unique in a merge.
-		if it.sub >= PlaceByKey {
-			it.sub = byKey
+		if v.sub >= PlaceByKey {
+			v.sub = byKey
 			byKey++
 		}
-		if err := emit(it); err != nil {
+		if err := emit(&v); err != nil {
 			return err
 		}
 	}
@@ -159,37 +159,27 @@ func (e *Export) stepRecords(end int64, emit func(*item) error) (err error) {
 	return h.err
 }
 
-func exportedChange(it *item) *reshardcmd.Version {
+// exported returns a deep copy of a version in the export format.
+func exported(v *version) *reshardcmd.Version {
 	return &reshardcmd.Version{
-		Key: it.key, Value: it.value, Revision: it.mod, SubRevision: it.sub,
-		CreateRevision: it.create, Version: it.version, Lease: it.lease, Deleted: it.dead,
+		Key: bytes.Clone(v.key), Value: bytes.Clone(v.value), Revision: v.mod, SubRevision: v.sub,
+		CreateRevision: v.create, Version: v.version, Lease: v.lease, Deleted: v.dead,
 	}
 }
 
-// exported returns a deep copy of a live version in the export format.
-func exported(v *pastVersion) *reshardcmd.Version {
-	return &reshardcmd.Version{
-		Key: bytes.Clone(v.key), Value: bytes.Clone(v.rec.value), Revision: v.at.rev, SubRevision: v.at.sub,
-		CreateRevision: v.rec.create, Version: v.rec.version, Lease: v.rec.lease,
-	}
-}
-
-// Import writes exported versions into a store that has no readers yet. It retains their key and value slices.
+// Import writes exported versions into a store that has no readers yet. It retains their long values.
 func (w *Writer) Import(versions []*reshardcmd.Version) error {
 	for _, v := range versions {
-		it := &item{
-			key: v.GetKey(), value: v.GetValue(), size: int32(len(v.GetValue())), mod: v.GetRevision(), sub: v.GetSubRevision(),
-			create: v.GetCreateRevision(), version: v.GetVersion(), lease: v.GetLease(), dead: v.GetDeleted(),
+		h := header{
+			mod: v.GetRevision(), sub: v.GetSubRevision(), create: v.GetCreateRevision(), version: v.GetVersion(),
+			lease: v.GetLease(), dead: v.GetDeleted(),
 		}
-		old := w.get(it.key)
-		if old != nil {
-			it.key = old.key
-		}
+		it, old := w.newVersion(h, v.GetKey(), v.GetValue(), inlineValue), w.get(v.GetKey())
 		if !v.GetCompacted() {
 			w.addToHistory(it)
 		}
 		if err := w.storeVersion(it); err != nil {
-			return fmt.Errorf("import %q at %d: %w", it.key, it.mod, err)
+			return fmt.Errorf("import %q at %d: %w", it.key(), it.mod, err)
 		}
 		w.rev, w.top, w.changed = max(w.rev, it.mod), max(w.top, it.mod), true
 		w.pending.changes = append(w.pending.changes, change{it: it, prev: old})
@@ -198,10 +188,10 @@ func (w *Writer) Import(versions []*reshardcmd.Version) error {
 			w.index(it, old)
 		}
 		if old != nil && old.lease != 0 {
-			w.leases.Detach(old.lease, it.key)
+			w.leases.Detach(old.lease, it.key())
 		}
 		if it.lease != 0 {
-			w.leases.Attach(it.lease, it.key)
+			w.leases.Attach(it.lease, it.key())
 		}
 	}
 	w.endRun()

@@ -85,10 +85,9 @@ func FuzzDecodeRecord(f *testing.F) {
 			}
 			return
 		}
-		it := newItem(nil, stamp{}, rec)
-		enc := appendRecord(nil, &it, rec.value)
-		if len(enc) != recordLen(&it) || len(enc) > len(b) {
-			t.Fatalf("%x encodes as %x, %d bytes", b, enc, recordLen(&it))
+		enc := appendRecord(nil, &rec.header, rec.value)
+		if len(enc) != recordLen(&rec.header) || len(enc) > len(b) {
+			t.Fatalf("%x encodes as %x, %d bytes", b, enc, recordLen(&rec.header))
 		}
 		again, err := decodeRecord(enc)
 		if err != nil || again.dead != rec.dead || again.create != rec.create || again.version != rec.version ||

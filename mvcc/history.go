@@ -27,7 +27,7 @@ type run struct {
 // storageLen returns the lengths of the entry's storage key and value.
 func (r *run) storageLen(l layout) (key, value int) {
 	if len(r.items) == 1 {
-		return l.historyLen(), len(r.items[0].key)
+		return l.historyLen(), len(r.items[0].key())
 	}
 	return l.historyLen() + runLen, r.size
 }
@@ -36,10 +36,10 @@ func (r *run) storageLen(l layout) (key, value int) {
 func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 	key = l.appendHistory(key, r.items[0].stamp())
 	if len(r.items) == 1 {
-		return key, append(value, r.items[0].key...)
+		return key, append(value, r.items[0].key()...)
 	}
 	for _, it := range r.items {
-		value = appendSized(value, it.key)
+		value = appendSized(value, it.key())
 	}
 	return keys.AppendUint32(key, uint32(len(r.items))), value
 }
@@ -47,11 +47,11 @@ func (r *run) appendEntry(l layout, key, value []byte) (k, v []byte) {
 // addToHistory appends a change to the current history entry, or starts a new entry.
 func (w *Writer) addToHistory(it *item) {
 	r := &w.run
-	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+len(it.key) > maxRunBytes) {
+	if n := len(r.items); n > 0 && (it.stamp() != r.items[0].stamp().plus(uint32(n)) || n == maxRun || r.size+int(it.keyLen) > maxRunBytes) {
 		w.endRun()
 	}
 	r.items = append(r.items, it)
-	r.size += uvarintLen(uint64(len(it.key))) + len(it.key)
+	r.size += uvarintLen(uint64(it.keyLen)) + int(it.keyLen)
 }
 
 // endRun completes the current history entry.

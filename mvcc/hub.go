@@ -136,7 +136,6 @@ func (h *hub) publish(w *Writer, st *state) {
 		clear(h.overflowed)
 		h.overflowed = h.overflowed[:0]
 	}
-	w.pending.dropValues()
 	if st.epoch != old.epoch {
 		h.expirePinsLocked()
 	}
@@ -166,13 +165,13 @@ func (h *hub) wakeResolvedLocked() {
 // dispatchLocked queues change c for the synced watchers of its key. h.mu must be held.
 func (h *hub) dispatchLocked(w *Writer, c *change) {
 	e := liveEvent{w: w, c: c}
-	if set := h.points[string(c.it.key)]; set != nil {
+	if set := h.points[string(c.it.key())]; set != nil {
 		h.offerLocked(set, &e)
 	}
 	if h.ranges.Len() == 0 {
 		return
 	}
-	at := adt.NewStringAffinePoint(string(c.it.key))
+	at := adt.NewStringAffinePoint(string(c.it.key()))
 	h.ranges.Visit(at, func(v *adt.IntervalValue) bool {
 		if set, ok := v.Val.(*watcherSet); ok {
 			h.offerLocked(set, &e)
@@ -229,7 +228,7 @@ type liveEvent struct {
 
 // bytes returns the size that the event adds to a watcher's queue.
 func (e *liveEvent) bytes(prev bool) int {
-	n := len(e.c.it.key) + int(e.c.it.size) + eventOverhead
+	n := int(e.c.it.keyLen) + int(e.c.it.size) + eventOverhead
 	if prev && e.c.prev != nil {
 		n += int(e.c.prev.size)
 	}
@@ -265,6 +264,6 @@ func (e *liveEvent) build() *mvccpb.Event {
 		ev.Type = mvccpb.Event_DELETE
 		return ev
 	}
-	ev.Kv.Value = e.c.it.value
+	ev.Kv.Value, _ = e.w.inMemory(e.c.it)
 	return ev
 }

@@ -1,7 +1,6 @@
 package mvcc
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -47,22 +46,17 @@ type journalChange struct {
 func (c *journalChange) deletes() bool { return c.rev != c.create }
 
 // created returns the key's version as it was created, even if c is its deletion. The result aliases c's key and value.
-func (c *journalChange) created() item {
-	return item{key: c.key, value: c.value, size: int32(len(c.value)), create: c.create, mod: c.create, version: 1, lease: c.lease, young: true}
+func (c *journalChange) created() *version {
+	h := header{size: int32(len(c.value)), create: c.create, mod: c.create, version: 1, lease: c.lease, journaled: true}
+	return &version{h, c.key, c.value}
 }
 
 // version returns the version that the change wrote, which is a tombstone for a deletion. The result aliases c's key and value.
-func (c *journalChange) version() item {
+func (c *journalChange) version() *version {
 	if c.deletes() {
-		return item{key: c.key, mod: c.rev, dead: true}
+		return &version{header: header{mod: c.rev, dead: true}, key: c.key}
 	}
 	return c.created()
-}
-
-// cloned returns a deep copy of a version.
-func cloned(it item) *item {
-	it.key, it.value = bytes.Clone(it.key), bytes.Clone(it.value)
-	return &it
 }
 
 // appendJournalChange appends the change at rev that creates or deletes a version. previous is the revision of the
@@ -70,7 +64,7 @@ func cloned(it item) *item {
 func appendJournalChange(block []byte, previous, rev int64, created *item) []byte {
 	block = binary.AppendUvarint(binary.AppendUvarint(block, uint64(rev-previous)), uint64(rev-created.mod))
 	block = binary.LittleEndian.AppendUint64(block, uint64(created.lease))
-	return appendSized(appendSized(block, created.key), created.value)
+	return appendSized(appendSized(block, created.key()), created.value())
 }
 
 // cut decodes the next change into c, which must be the block's previous change or zero. It returns the remaining bytes.

@@ -34,11 +34,11 @@ func (s *Store) loadJournal(st *state) error {
 			continue
 		}
 		if _, exists := st.cur.Set(it); exists {
-			return fmt.Errorf("load journal: key %q is created at %d while it exists: %w", it.key, rev, ErrCorrupt)
+			return fmt.Errorf("load journal: key %q is created at %d while it exists: %w", it.key(), rev, ErrCorrupt)
 		}
 		st.live += it.bytes()
 		if rev <= t.sealed {
-			t.aged.Set(it.key)
+			t.aged.Set(it.key())
 		}
 	}
 	s.tail, st.journal = t, t.published(st.cur)
@@ -62,7 +62,7 @@ func (t *journalTail) replay(from int64) (undeleted map[int64]*item, err error) 
 			}
 			delete(undeleted, c.create)
 			if !c.deletes() {
-				undeleted[c.rev] = cloned(c.created())
+				undeleted[c.rev] = c.created().item()
 			}
 			return true
 		})
@@ -78,12 +78,12 @@ func (t *journalTail) replay(from int64) (undeleted map[int64]*item, err error) 
 
 // hasVersion reports whether a version has a record in spaceVersions, outside the journal.
 func (s *Store) hasVersion(it *item) (bool, error) {
-	_, closer, err := s.db.Get(s.layout.appendVersion(nil, it.key, it.mod, it.sub))
+	_, closer, err := s.db.Get(s.layout.appendVersion(nil, it.key(), it.mod, it.sub))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("read %q at %d: %w", it.key, it.mod, err)
+		return false, fmt.Errorf("read %q at %d: %w", it.key(), it.mod, err)
 	}
 	return true, closer.Close()
 }

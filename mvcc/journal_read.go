@@ -21,25 +21,29 @@ type journal struct {
 	cur *tree
 	// last is the revision of the newest change, and sealed that of the newest in a sealed segment. 0 means none.
 	last, sealed int64
+	// promoted is a revision up to which no key is young.
+	promoted int64
 	// open has the keys that changed in the open segment. aged has the keys that were still young when their segment was
 	// sealed; some may have been deleted or promoted since.
 	open, aged *keySet
 }
+
+// young reports whether a current version is stored only in the journal. If so, the item has its value.
+func (j *journal) young(it *item) bool { return it.journaled && it.mod > j.promoted }
 
 // youngIn returns the young keys in a span.
 func (j *journal) youngIn(span keys.Span) (young []*item) {
 	if j.last == 0 {
 		return nil
 	}
-	var probe item
+	var probe probe
 	var hint btree.PathHint
 	for _, set := range []*keySet{j.aged, j.open} {
 		set.Ascend(span.Start, func(key []byte) bool {
-			probe.key = key
 			if !span.Contains(key) {
 				return false
 			}
-			if it, ok := j.cur.GetHint(&probe, &hint); ok && it.young && (it.mod <= j.sealed) == (set == j.aged) {
+			if it, ok := j.cur.GetHint(probe.of(key), &hint); ok && j.young(it) && (it.mod <= j.sealed) == (set == j.aged) {
 				young = append(young, it)
 			}
 			return true
@@ -55,7 +59,7 @@ func (r *reader) deletedAfter(ctx context.Context, span keys.Span, rev int64) (d
 	}
 	err = r.scanJournal(ctx, r.journal.deletionsAfter(span, rev), func(c *journalChange) bool {
 		if c.create <= rev {
-			deleted = append(deleted, cloned(c.created()))
+			deleted = append(deleted, c.created().item())
 		}
 		return true
 	})

@@ -256,7 +256,7 @@ func TestLargePastReadOfTheJournal(t *testing.T) {
 func TestDamagedJournalDoesNotOpen(t *testing.T) {
 	e := memEnv(t)
 	rev := e.put("k", "")
-	block := appendJournalChange(nil, 0, rev, &item{key: []byte("l/1"), value: []byte("v"), mod: rev})
+	block := appendJournalChange(nil, 0, rev, newItem(header{mod: rev, size: 1}, []byte("l/1"), []byte("v")))
 	for n := 1; n <= len(block); n++ {
 		mustSucceed(t, e.db.Set(e.s.layout.journalKey(journalBlocks, rev), block[:n], pebble.NoSync))
 		if _, err := Open(e.db, e.s.layout.prefix); errors.Is(err, ErrCorrupt) != (n < len(block)) {

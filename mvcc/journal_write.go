@@ -58,14 +58,19 @@ func (t *journalTail) published(cur *tree) *journal {
 	return &j
 }
 
+// mayBeYoung reports whether a put with n bytes of key and value, which supersedes old, can go into the journal.
+func (w *Writer) mayBeYoung(old *item, n int) bool {
+	return old == nil && w.shortLived && n <= maxYoungBytes
+}
+
 // store writes a version that supersedes old, or holds it back as a candidate for the journal. newest is true if the
 // change raised the store's revision.
 func (w *Writer) store(it, old *item, newest bool) error {
 	if err := w.storeCandidate(it.mod); err != nil {
 		return err
 	}
-	creates := old == nil && w.shortLived && len(it.key)+len(it.value) <= maxYoungBytes
-	if newest && it.sub == 0 && (creates || it.dead && old.young) {
+	creates := w.mayBeYoung(old, int(it.keyLen)+int(it.size))
+	if newest && it.sub == 0 && (creates || it.dead && w.s.tail.young(old)) {
 		w.candidate = change{it, old}
 		return nil
 	}
@@ -84,9 +89,9 @@ func (w *Writer) storeCandidate(next int64) error {
 		return w.storeRecordsOf(c.it, c.prev)
 	}
 	created, previous := cmp.Or(c.prev, c.it), t.last
-	c.it.young = !c.it.dead
-	if c.it.young || created.mod <= t.sealed {
-		t.addKey(created.key)
+	c.it.journaled = !c.it.dead
+	if c.it.journaled || created.mod <= t.sealed {
+		t.addKey(created.key())
 	}
 	if len(t.block) == 0 {
 		previous = 0
@@ -100,7 +105,7 @@ func (w *Writer) storeCandidate(next int64) error {
 
 // storeRecordsOf writes a version and its history entry. It first promotes old if that is young.
 func (w *Writer) storeRecordsOf(it, old *item) error {
-	if old != nil && old.young {
+	if old != nil && w.s.tail.young(old) {
 		if err := w.storeRecordsOf(old, nil); err != nil {
 			return err
 		}
@@ -122,10 +127,16 @@ func (w *Writer) storeBlock() error {
 	return w.batch.Set(w.layout.journalKey(journalBlocks, t.last), block, nil)
 }
 
-// finishJournal writes the batch's last block, promotes the keys that a compaction has reached, and seals a full segment.
+// finishJournal writes the batch's last block, and drops the long values of keys that did not go into the journal after all.
+// It promotes the keys that a compaction has reached, and seals a full segment.
 func (w *Writer) finishJournal() error {
 	if err := cmp.Or(w.storeCandidate(0), w.storeBlock()); err != nil {
 		return err
+	}
+	for _, c := range w.pending.changes {
+		if !c.it.journaled {
+			w.dropLongValue(c.it)
+		}
 	}
 	if w.compact != w.s.state.Load().compact {
 		if _, err := w.promote(w.compact); err != nil {
@@ -143,21 +154,24 @@ func (w *Writer) finishJournal() error {
 func (w *Writer) promote(upTo int64) (staying [][]byte, _ error) {
 	for _, it := range w.s.tail.youngIn(keys.Span{}) {
 		if it.mod > upTo {
-			staying = append(staying, it.key)
+			staying = append(staying, it.key())
 			continue
 		}
 		if err := w.storeRecordsOf(it, nil); err != nil {
 			return nil, err
 		}
-		promoted := *it
-		promoted.young = false
-		if promoted.size > inlineValue {
-			promoted.value = nil
-		}
-		w.cur.Set(&promoted)
+		w.dropLongValue(it)
 		w.promoted = true
 	}
+	w.s.tail.promoted = max(w.s.tail.promoted, upTo)
 	return staying, nil
+}
+
+// dropLongValue removes a long value from memory, if its version is still current.
+func (w *Writer) dropLongValue(it *item) {
+	if it.hasLongValue() && w.get(it.key()) == it {
+		w.cur.SetHint(it.withValue(nil), &w.hint)
+	}
 }
 
 // seal closes the open segment, and promotes the young keys of the one before.

@@ -17,11 +17,7 @@ func RangeOver(ctx context.Context, kvs []*mvccpb.KeyValue, rev int64, req *pb.R
 		if !span.Contains(kv.Key) {
 			continue
 		}
-		it := &item{
-			key: kv.Key, value: kv.Value, size: int32(len(kv.Value)),
-			create: kv.CreateRevision, mod: kv.ModRevision, version: kv.Version, lease: kv.Lease,
-		}
-		r.cur.Set(it)
+		r.cur.Set(r.newVersion(headerOf(kv), kv.Key, kv.Value, inlineValue))
 	}
 	now := &pb.RangeRequest{
 		Key: req.Key, RangeEnd: req.RangeEnd, Limit: req.Limit, SortOrder: req.SortOrder, SortTarget: req.SortTarget,

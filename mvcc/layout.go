@@ -138,56 +138,51 @@ const (
 	kindTombstone = 2
 )
 
-// record is the decoded Pebble value of one version. The key and the stamp are in the storage key.
-type record struct {
-	dead                   bool
-	create, version, lease int64
-	// value may alias the buffer that the record was decoded from.
-	value []byte
-}
-
-func recordLen(it *item) int {
-	if it.dead {
+// recordLen returns the length of a version's record, which is its Pebble value. The key and the stamp are in the storage key.
+func recordLen(h *header) int {
+	if h.dead {
 		return 1
 	}
-	return 1 + uvarintLen(uint64(it.create)) + uvarintLen(uint64(it.version)) + varintLen(it.lease) + int(it.size)
+	return 1 + uvarintLen(uint64(h.create)) + uvarintLen(uint64(h.version)) + varintLen(h.lease) + int(h.size)
 }
 
 // appendRecord appends the encoded record of a version with the given value.
-func appendRecord(dst []byte, it *item, value []byte) []byte {
-	if it.dead {
+func appendRecord(dst []byte, h *header, value []byte) []byte {
+	if h.dead {
 		return append(dst, kindTombstone)
 	}
 	dst = append(dst, kindPut)
-	dst = binary.AppendUvarint(dst, uint64(it.create))
-	dst = binary.AppendUvarint(dst, uint64(it.version))
-	dst = binary.AppendVarint(dst, it.lease)
+	dst = binary.AppendUvarint(dst, uint64(h.create))
+	dst = binary.AppendUvarint(dst, uint64(h.version))
+	dst = binary.AppendVarint(dst, h.lease)
 	return append(dst, value...)
 }
 
-func decodeRecord(b []byte) (record, error) {
+// decodeRecord returns a version without its key and stamp. Its value aliases b.
+func decodeRecord(b []byte) (version, error) {
 	switch {
 	case len(b) == 1 && b[0] == kindTombstone:
-		return record{dead: true}, nil
+		return version{header: header{dead: true}}, nil
 	case len(b) == 0 || b[0] == kindTombstone:
-		return record{}, fmt.Errorf("decode record of %d bytes: %w", len(b), ErrCorrupt)
+		return version{}, fmt.Errorf("decode record of %d bytes: %w", len(b), ErrCorrupt)
 	case b[0] != kindPut:
-		return record{}, fmt.Errorf("decode record of kind %d: %w", b[0], keys.ErrNewer)
+		return version{}, fmt.Errorf("decode record of kind %d: %w", b[0], keys.ErrNewer)
 	}
 	b = b[1:]
 	create, n1 := binary.Uvarint(b)
 	if n1 <= 0 {
-		return record{}, fmt.Errorf("decode create revision: %w", ErrCorrupt)
+		return version{}, fmt.Errorf("decode create revision: %w", ErrCorrupt)
 	}
-	version, n2 := binary.Uvarint(b[n1:])
+	number, n2 := binary.Uvarint(b[n1:])
 	if n2 <= 0 {
-		return record{}, fmt.Errorf("decode version: %w", ErrCorrupt)
+		return version{}, fmt.Errorf("decode version: %w", ErrCorrupt)
 	}
 	lease, n3 := binary.Varint(b[n1+n2:])
 	if n3 <= 0 {
-		return record{}, fmt.Errorf("decode lease: %w", ErrCorrupt)
+		return version{}, fmt.Errorf("decode lease: %w", ErrCorrupt)
 	}
-	return record{create: int64(create), version: int64(version), lease: lease, value: b[n1+n2+n3:]}, nil
+	value := b[n1+n2+n3:]
+	return version{header: header{create: int64(create), version: int64(number), lease: lease, size: int32(len(value))}, value: value}, nil
 }
 
 func uvarintLen(v uint64) int {

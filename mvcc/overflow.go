@@ -34,7 +34,8 @@ func (w *Writer) Overflow() iter.Seq2[[]byte, []byte] {
 			}
 		}
 		for _, it := range o.versions {
-			key, value = w.layout.appendVersion(key[:0], it.key, it.mod, it.sub), appendRecord(value[:0], it, it.value)
+			unencoded, _ := w.inMemory(it)
+			key, value = w.layout.appendVersion(key[:0], it.key(), it.mod, it.sub), appendRecord(value[:0], &it.header, unencoded)
 			if !yield(key, value) {
 				return
 			}

@@ -27,7 +27,7 @@ func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *p
 		}
 	}
 	var stopped error
-	err := r.eachPast(ctx, span, rev, func(v *pastVersion) bool {
+	err := r.eachPast(ctx, span, rev, func(v *version) bool {
 		c.past(v)
 		if c.count%ctxInterval == 0 {
 			stopped = r.scanned(ctx)
@@ -52,16 +52,13 @@ type pastCollector struct {
 	// Newer values cannot, so the collector copies them even after it has reached eagerBytes.
 	copied int
 	stored int64
-	// block and slab are preallocated memory for items and for their keys and values.
-	block []item
-	slab  slab
 }
 
 func (r *reader) newPastCollector(req *pb.RangeRequest) pastCollector {
 	c := pastCollector{
 		ranking: r.newRanking(req), stored: math.MaxInt64,
 		limit: rangeLimit(req), none: req.CountOnly,
-		bare: req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE, slab: slab{rest: math.MaxInt},
+		bare: req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE,
 	}
 	if r.pending != nil {
 		c.stored = r.pending.base
@@ -81,22 +78,17 @@ func (c *pastCollector) result(err error) (found, error) {
 func (c *pastCollector) full() bool { return c.none || c.limit > 0 && len(c.items) == c.limit }
 
 // past counts v, and collects a copy unless the collector is full.
-func (c *pastCollector) past(v *pastVersion) {
+func (c *pastCollector) past(v *version) {
 	c.count++
 	if c.full() {
 		return
 	}
-	if len(c.block) == 0 {
-		c.block = make([]item, 32)
+	var value []byte
+	if !c.bare && (c.copied+len(v.value) <= eagerBytes || v.mod > c.stored || v.journaled) {
+		c.copied += len(v.value)
+		value = v.value
 	}
-	it := &c.block[0]
-	c.block = c.block[1:]
-	*it = newItem(c.slab.clone(v.key), v.at, v.rec)
-	if !c.bare && (c.copied+len(v.rec.value) <= eagerBytes || v.at.rev > c.stored || v.young) {
-		c.copied += len(v.rec.value)
-		it.value = c.slab.clone(v.rec.value)
-	}
-	c.current(it)
+	c.current(newItem(v.header, v.key, value))
 }
 
 // current collects an immutable version without copying or counting it.
@@ -110,36 +102,13 @@ func (c *pastCollector) current(it *item) {
 	}
 }
 
-// pastVersion is the version of a key as of some revision. Its slices are valid only until the scan advances.
-type pastVersion struct {
-	key []byte
-	at  stamp
-	rec record
-	// young is set if the version may exist only in the journal, so that loadValue could not find it.
-	young bool
-}
-
-// pastOf converts an item, whose value must be in memory.
-func pastOf(it *item) *pastVersion {
-	return &pastVersion{key: it.key, at: it.stamp(), young: it.young, rec: record{
-		dead: it.dead, create: it.create, version: it.version, lease: it.lease, value: it.value,
-	}}
-}
-
-// item returns a deep copy of v, including its value.
-func (v *pastVersion) item() *item {
-	it := newItem(bytes.Clone(v.key), v.at, v.rec)
-	it.value = bytes.Clone(v.rec.value)
-	return &it
-}
-
 // eachPast calls fn for each key in span that existed at rev, in key order, until fn returns false.
-func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
-	return r.eachPastOrDead(ctx, span, rev, func(v *pastVersion) bool { return v.rec.dead || fn(v) })
+func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn func(*version) bool) error {
+	return r.eachPastOrDead(ctx, span, rev, func(v *version) bool { return v.dead || fn(v) })
 }
 
 // eachPastOrDead calls fn in key order for the versions in span as of rev, including any tombstones, until fn returns false.
-func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) error {
+func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, fn func(*version) bool) error {
 	if span.Empty() {
 		return nil
 	}
@@ -148,11 +117,11 @@ func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, 
 		return err
 	}
 	stopped := false
-	emit := func(v *pastVersion) bool {
+	emit := func(v *version) bool {
 		stopped = !fn(v)
 		return !stopped
 	}
-	err = r.scanPast(ctx, span, rev, func(v *pastVersion) bool {
+	err = r.scanPast(ctx, span, rev, func(v *version) bool {
 		for len(over) > 0 && bytes.Compare(over[0].key, v.key) < 0 {
 			if !emit(over[0]) {
 				return false
@@ -173,30 +142,31 @@ func (r *reader) eachPastOrDead(ctx context.Context, span keys.Span, rev int64, 
 
 // overlay returns, in key order, the versions in span as of rev that have no record in Pebble: those in the journal,
 // and those of the running batch.
-func (r *reader) overlay(ctx context.Context, span keys.Span, rev int64) ([]*pastVersion, error) {
+func (r *reader) overlay(ctx context.Context, span keys.Span, rev int64) ([]*version, error) {
 	items, err := r.journaledAt(ctx, span, rev)
 	if err != nil {
 		return nil, err
 	}
 	if r.pending != nil && rev > r.pending.base {
 		for _, c := range r.pending.changes {
-			if c.it.mod <= rev && span.Contains(c.it.key) {
+			if c.it.mod <= rev && span.Contains(c.it.key()) {
 				items = append(items, c.it)
 			}
 		}
 	}
 	slices.SortFunc(items, inStorageOrder)
-	items = slices.CompactFunc(items, func(a, b *item) bool { return bytes.Equal(a.key, b.key) })
-	over := make([]*pastVersion, len(items))
+	items = slices.CompactFunc(items, func(a, b *item) bool { return bytes.Equal(a.key(), b.key()) })
+	over := make([]*version, len(items))
 	for i, it := range items {
-		over[i] = pastOf(it)
+		over[i] = new(versionOf(it))
+		over[i].value, _ = r.inMemory(it)
 	}
 	return over, nil
 }
 
 // scanPast calls fn for the newest stored version up to rev of each key in
 // span, tombstones included, until fn returns false.
-func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn func(*pastVersion) bool) (err error) {
+func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn func(*version) bool) (err error) {
 	opts := r.layout.versionBounds()
 	opts.LowerBound = r.layout.appendVersions(nil, span.Start)
 	if !span.Unbounded() {
@@ -208,7 +178,7 @@ func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn fun
 	}
 	defer func() { err = closeAfter(iter, err) }()
 	f := newForward(iter)
-	var v pastVersion
+	var v version
 	var next []byte
 	n := 0
 	for ok := f.First(); ok; ok = f.to(next) {
@@ -216,21 +186,17 @@ func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn fun
 		if n%ctxInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		var head []byte
-		if v.key, head, v.at, err = r.layout.splitVersion(v.key[:0], f.Key()); err != nil {
+		key, head, at, err := r.layout.splitVersion(v.key[:0], f.Key())
+		if err != nil {
 			return err
 		}
-		next = append(next[:0], head...)
-		if v.at.rev > rev {
+		v.key, next = key, append(next[:0], head...)
+		if at.rev > rev {
 			next = keys.AppendUint32Desc(keys.AppendInt64Desc(next, rev), maxSub)
 			continue
 		}
-		b, err := f.ValueAndErr()
-		if err != nil {
-			return fmt.Errorf("read past of %q: %w", v.key, err)
-		}
-		if v.rec, err = decodeRecord(b); err != nil {
-			return fmt.Errorf("read past of %q: %w", v.key, err)
+		if v, err = readVersion(iter, key, at); err != nil {
+			return fmt.Errorf("read past of %q: %w", key, err)
 		}
 		if !fn(&v) {
 			return nil

@@ -62,8 +62,8 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 		if err != nil {
 			return fmt.Errorf("read past of %q: %w", changed[0], err)
 		}
-		if !v.rec.dead {
-			c.past(v)
+		if !v.dead {
+			c.past(&v)
 		}
 		changed = changed[1:]
 		return nil
@@ -81,12 +81,12 @@ func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, chan
 		if n%ctxInterval == 0 {
 			err = r.scanned(ctx)
 		}
-		for err == nil && len(changed) > 0 && bytes.Compare(changed[0], it.key) < 0 {
+		for err == nil && len(changed) > 0 && bytes.Compare(changed[0], it.key()) < 0 {
 			err = then()
 		}
 		switch {
 		case err != nil:
-		case len(changed) > 0 && bytes.Equal(changed[0], it.key):
+		case len(changed) > 0 && bytes.Equal(changed[0], it.key()):
 			err = then()
 		default:
 			c.current(it)
@@ -119,25 +119,13 @@ func (r *reader) openChanged(ctx context.Context, span keys.Span, rev int64) (*c
 }
 
 // versionAt returns the newest version of key up to rev, or a tombstone if there is none. It is valid until f moves.
-func (r *reader) versionAt(f *changedVersions, key []byte, rev int64) (*pastVersion, error) {
-	if i, ok := slices.BinarySearchFunc(f.journaled, key, func(it *item, key []byte) int { return bytes.Compare(it.key, key) }); ok {
-		return pastOf(f.journaled[i]), nil
+func (r *reader) versionAt(f *changedVersions, key []byte, rev int64) (version, error) {
+	if i, ok := slices.BinarySearchFunc(f.journaled, key, func(it *item, key []byte) int { return bytes.Compare(it.key(), key) }); ok {
+		return versionOf(f.journaled[i]), nil
 	}
 	r.buf = r.layout.appendVersion(r.buf[:0], key, rev, maxSub)
-	head := r.buf[:len(r.buf)-stampLen]
-	v := &pastVersion{key: key, rec: record{dead: true}}
 	if !f.to(r.buf) {
-		return v, f.Error()
+		return missing(key), f.Error()
 	}
-	k := f.Key()
-	if len(k) != len(r.buf) || !bytes.HasPrefix(k, head) {
-		return v, nil
-	}
-	v.at = stampDesc(k[len(head):])
-	b, err := f.ValueAndErr()
-	if err != nil {
-		return nil, err
-	}
-	v.rec, err = decodeRecord(b)
-	return v, err
+	return versionOfKey(f.Iterator, key, r.buf)
 }

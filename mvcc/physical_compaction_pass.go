@@ -158,7 +158,7 @@ func (p *compactionPass) visitKey(versions *forward, c *changedKey, budget *step
 		}
 		budget.count--
 		c.unseen--
-		rec, err := p.visitVersion(versions, c, budget)
+		v, err := p.visitVersion(versions, c, budget)
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func (p *compactionPass) visitKey(versions *forward, c *changedKey, budget *step
 		}
 		// Also visit the version just before the pass's oldest change. Skip this if the change created the key: any earlier
 		// version is then a tombstone, which an earlier pass has handled.
-		if rec.version != 1 && versions.Next() && bytes.HasPrefix(versions.Key(), head) {
+		if v.version != 1 && versions.Next() && bytes.HasPrefix(versions.Key(), head) {
 			_, err = p.visitVersion(versions, c, budget)
 		}
 		return cmp.Or(err, versions.Error())
@@ -176,28 +176,23 @@ func (p *compactionPass) visitKey(versions *forward, c *changedKey, budget *step
 }
 
 // visitVersion returns the iterator's current version, and deletes it if it is superfluous.
-func (p *compactionPass) visitVersion(versions *forward, c *changedKey, budget *stepBudget) (record, error) {
+func (p *compactionPass) visitVersion(versions *forward, c *changedKey, budget *stepBudget) (version, error) {
 	k := versions.Key()
 	if len(k) != len(p.newest) {
-		return record{}, fmt.Errorf("split version key %x: %w", k, ErrCorrupt)
+		return version{}, fmt.Errorf("split version key %x: %w", k, ErrCorrupt)
 	}
-	b, err := versions.ValueAndErr()
-	if err != nil {
-		return record{}, err
-	}
-	budget.bytes -= len(k) + len(b)
 	at := stampDesc(k[len(k)-stampLen:])
-	rec, err := decodeRecord(b)
+	v, err := readVersion(versions.Iterator, p.key, at)
 	if err != nil {
-		return rec, fmt.Errorf("read version at %d: %w", at.rev, err)
+		return v, err
 	}
-	if at.rev < p.bound && (rec.dead || at != c.newest) {
-		it := newItem(p.key, at, rec)
-		p.removed += it.bytes()
+	budget.bytes -= len(k) + recordLen(&v.header)
+	if at.rev < p.bound && (v.dead || at != c.newest) {
+		p.removed += v.bytes()
 		p.versions++
 		p.erase.add(k)
 	}
-	return rec, nil
+	return v, nil
 }
 
 // moveTo advances the iterator to a version of another key. It seeks instead of calling Next if the iterator has been

@@ -152,17 +152,16 @@ func sortItems(req *pb.RangeRequest, items []*item) {
 	}
 }
 
-// attachValues replaces each item by a copy with its value loaded.
+// attachValues replaces each item that lacks its value by a copy that has it.
 func (r *reader) attachValues(ctx context.Context, items []*item) error {
 	values, err := r.values(ctx, items)
 	if err != nil {
 		return err
 	}
-	copies := make([]item, len(items))
 	for i, it := range items {
-		copies[i] = *it
-		copies[i].value = values[i]
-		items[i] = &copies[i]
+		if !it.loaded {
+			items[i] = it.withValue(values[i])
+		}
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func orderOf(req *pb.RangeRequest) func(a, b *item) int {
 	case req.SortTarget == pb.RangeRequest_KEY:
 		compare = compareKeys
 	case req.SortTarget == pb.RangeRequest_VALUE:
-		compare = func(a, b *item) int { return bytes.Compare(a.value, b.value) }
+		compare = func(a, b *item) int { return bytes.Compare(a.value(), b.value()) }
 	case compare == nil:
 		return compareKeys
 	}
@@ -53,7 +53,7 @@ func orderOf(req *pb.RangeRequest) func(a, b *item) int {
 	return compare
 }
 
-func compareKeys(a, b *item) int { return bytes.Compare(a.key, b.key) }
+func compareKeys(a, b *item) int { return bytes.Compare(a.key(), b.key()) }
 
 func (k *ranking) full() bool { return int64(len(k.best)) > k.req.Limit }
 
@@ -62,9 +62,10 @@ func (k *ranking) offer(it *item) {
 	if k.err != nil || filtered(k.req, it) || k.r.childrenOf != nil && !it.leasedChild(k.r.childrenOf) {
 		return
 	}
-	if _, loaded := inMemory(it); k.req.SortTarget == pb.RangeRequest_VALUE && !loaded {
-		it = new(*it)
-		it.value, k.err = k.r.loadValue(it)
+	if k.req.SortTarget == pb.RangeRequest_VALUE && !it.loaded {
+		var value []byte
+		value, k.err = k.r.value(it)
+		it = it.withValue(value)
 	}
 	if !k.full() {
 		k.best = append(k.best, it)
@@ -121,8 +122,7 @@ func (k *ranking) findCurrent(ctx context.Context, span keys.Span) (f found, err
 		last, _ := r.cur.GetAt(r.rank(span.Start, 0) + f.count - 1)
 		r.cur.Descend(last, visit)
 	} else {
-		r.probe.key = span.Start
-		r.cur.Ascend(&r.probe, visit)
+		r.cur.Ascend(r.probe.of(span.Start), visit)
 	}
 	f.items, err = k.items()
 	return f, err

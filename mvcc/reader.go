@@ -23,7 +23,7 @@ type reader struct {
 	// journal is the published state's journal. In a Writer it lacks the current batch.
 	journal *journal
 	// creations is nil unless the creation index is complete.
-	creations *creationTree
+	creations *tree
 	// rev is the newest visible revision, and compact the compaction revision.
 	rev, compact int64
 	// floor is the revision below which reads fail with ErrCompacted. It exceeds compact if the caller knows of a
@@ -33,6 +33,8 @@ type reader struct {
 	top int64
 	// pending holds the current batch's changes. It is nil in a View.
 	pending *pending
+	// unstored has the values that are neither in their items nor in Pebble, such as the long ones of the current batch.
+	unstored map[*item][]byte
 	// childrenOf is the directory given to View.OnlyLeasedChildren, or nil.
 	childrenOf []byte
 	// valuePrefix is the prefix given to View.OnlyLeasedValues, or nil.
@@ -43,29 +45,26 @@ type reader struct {
 	visited int
 	turn    budget.Grant
 
-	// Scratch space that saves allocations: the result of a single-key lookup, search keys for the trees, the path of
+	// Scratch space that saves allocations: the result of a single-key lookup, a search key for the trees, the path of
 	// the last search in cur (the next is often for the same key), and a storage key.
-	one      [1]*item
-	probe    item
-	creation creation
-	hint     btree.PathHint
-	buf      []byte
+	one   [1]*item
+	probe probe
+	hint  btree.PathHint
+	buf   []byte
 }
 
 // get returns the current version of key, or nil.
 func (r *reader) get(key []byte) *item {
-	r.probe.key = key
-	it, _ := r.cur.GetHint(&r.probe, &r.hint)
+	it, _ := r.cur.GetHint(r.probe.of(key), &r.hint)
 	return it
 }
 
 // rank returns the number of current keys below key, by binary search. low is a known lower bound of the result.
 func (r *reader) rank(key []byte, low int) int {
-	r.probe.key = key
 	high := r.cur.Len()
 	for low < high {
 		mid := int(uint(low+high) >> 1)
-		if it, _ := r.cur.GetAt(mid); r.cur.Less(it, &r.probe) {
+		if it, _ := r.cur.GetAt(mid); bytes.Compare(it.key(), key) < 0 {
 			low = mid + 1
 		} else {
 			high = mid
@@ -104,9 +103,8 @@ func (r *reader) ascend(span keys.Span, fn func(*item) bool) {
 	if span.Empty() {
 		return
 	}
-	r.probe.key = span.Start
-	r.cur.Ascend(&r.probe, func(it *item) bool {
-		return (span.Unbounded() || bytes.Compare(it.key, span.End) < 0) && fn(it)
+	r.cur.Ascend(r.probe.of(span.Start), func(it *item) bool {
+		return (span.Unbounded() || bytes.Compare(it.key(), span.End) < 0) && fn(it)
 	})
 }
 

@@ -26,7 +26,7 @@ func (r *records) sort() {
 func byStamp(a, b *item) int { return cmp.Or(cmp.Compare(a.mod, b.mod), cmp.Compare(a.sub, b.sub)) }
 
 // inStorageOrder orders versions by key, and newest first.
-func inStorageOrder(a, b *item) int { return cmp.Or(bytes.Compare(a.key, b.key), byStamp(b, a)) }
+func inStorageOrder(a, b *item) int { return cmp.Or(bytes.Compare(a.key(), b.key()), byStamp(b, a)) }
 
 // destination returns the list for the next record.
 func (w *Writer) destination() *records {
@@ -39,7 +39,7 @@ func (w *Writer) destination() *records {
 // storeVersion writes a version, without its entry in the history.
 func (w *Writer) storeVersion(it *item) error {
 	to := w.destination()
-	to.versions, to.bytes = append(to.versions, it), to.bytes+w.layout.versionLen(it.key)+recordLen(it)
+	to.versions, to.bytes = append(to.versions, it), to.bytes+w.layout.versionLen(it.key())+recordLen(&it.header)
 	if w.unsorted.bytes < maxSortedBytes {
 		return nil
 	}
@@ -59,9 +59,10 @@ func (w *Writer) storeRecords() error {
 		}
 	}
 	for _, it := range r.versions {
-		d := w.batch.SetDeferred(w.layout.versionLen(it.key), recordLen(it))
-		w.layout.appendVersion(d.Key[:0], it.key, it.mod, it.sub)
-		appendRecord(d.Value[:0], it, it.value)
+		d := w.batch.SetDeferred(w.layout.versionLen(it.key()), recordLen(&it.header))
+		w.layout.appendVersion(d.Key[:0], it.key(), it.mod, it.sub)
+		value, _ := w.inMemory(it)
+		appendRecord(d.Value[:0], &it.header, value)
 		if err := d.Finish(); err != nil {
 			return err
 		}

@@ -22,11 +22,9 @@ func NewRestorer(prefix []byte) *Restorer {
 
 // Put adds a key as it is, with its revisions.
 func (r *Restorer) Put(b *pebble.Batch, kv *mvccpb.KeyValue) error {
-	it := item{
-		key: kv.Key, create: kv.CreateRevision, mod: kv.ModRevision, version: kv.Version, lease: kv.Lease, size: int32(len(kv.Value)),
-	}
-	r.added += it.bytes()
-	return b.Set(r.layout.appendVersion(nil, it.key, it.mod, it.sub), appendRecord(nil, &it, kv.Value), nil)
+	v := version{headerOf(kv), kv.Key, kv.Value}
+	r.added += v.bytes()
+	return b.Set(r.layout.appendVersion(nil, v.key, v.mod, v.sub), appendRecord(nil, &v.header, v.value), nil)
 }
 
 // Finish sets the store's revision and compaction revision. compact must be above the revisions of all keys, and at

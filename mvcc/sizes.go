@@ -31,7 +31,7 @@ func (o SizeObserver) changed(it, old *item) {
 	} else {
 		count, length = count+1, length+it.bytes()-versionOverhead
 	}
-	o(it.key, count, length, history)
+	o(it.key(), count, length, history)
 }
 
 // SizeOf returns the number of current keys in a span, and the total length of these keys and their values.

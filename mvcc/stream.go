@@ -91,7 +91,7 @@ func (c *chunker) next(ctx context.Context) (resp *pb.RangeResponse, last bool, 
 	c.sent += int64(len(items))
 	c.maxKeys = min(2*c.maxKeys, maxChunkKeys)
 	if more {
-		c.rest.Start = keys.Next(items[len(items)-1].key)
+		c.rest.Start = keys.Next(items[len(items)-1].key())
 	}
 	if more && c.sent != c.req.Limit {
 		return resp, false, nil
@@ -126,8 +126,8 @@ func (c *chunker) items(ctx context.Context) (items []*item, more bool, err erro
 		return !more
 	}
 	if c.past {
-		err = c.v.eachPast(ctx, c.rest, c.rev, func(v *pastVersion) bool {
-			ok := fits(len(v.key), len(v.rec.value))
+		err = c.v.eachPast(ctx, c.rest, c.rev, func(v *version) bool {
+			ok := fits(len(v.key), len(v.value))
 			if ok {
 				items = append(items, v.item())
 			}
@@ -136,7 +136,7 @@ func (c *chunker) items(ctx context.Context) (items []*item, more bool, err erro
 		return items, more, err
 	}
 	c.v.ascend(c.rest, func(it *item) bool {
-		ok := fits(len(it.key), int(it.size))
+		ok := fits(int(it.keyLen), int(it.size))
 		if ok {
 			items = append(items, it)
 		}
@@ -151,7 +151,7 @@ func (c *chunker) remaining(ctx context.Context) (int, error) {
 		return c.v.count(c.rest), nil
 	}
 	n := 0
-	err := c.v.eachPast(ctx, c.rest, c.rev, func(*pastVersion) bool {
+	err := c.v.eachPast(ctx, c.rest, c.rev, func(*version) bool {
 		n++
 		return true
 	})

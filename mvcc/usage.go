@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 
 	"github.com/tidwall/btree"
@@ -56,9 +55,9 @@ type sizeScan struct {
 func (s *sizeScan) current(v *View) (more bool, _ error) {
 	left := sizeStepCount
 	v.ascend(keys.Span{Start: s.nextKey, End: s.span.End}, func(it *item) bool {
-		s.nextKey, more = it.key, left == 0
+		s.nextKey, more = it.key(), left == 0
 		if !more {
-			s.visit(it.key, it.bytes(), true)
+			s.visit(it.key(), it.bytes(), true)
 		}
 		left--
 		return !more
@@ -76,7 +75,8 @@ func (s *sizeScan) superseded(v *View) (more bool, err error) {
 		return false, err
 	}
 	defer func() { err = closeAfter(iter, err) }()
-	var probe item
+	var probe probe
+	var key []byte
 	var hint btree.PathHint
 	left := stepBudget{sizeStepCount, sizeStepBytes}
 	for ok := iter.SeekGE(s.nextRecord); ok; ok = iter.Next() {
@@ -84,16 +84,17 @@ func (s *sizeScan) superseded(v *View) (more bool, err error) {
 			s.nextRecord = bytes.Clone(iter.Key())
 			return true, nil
 		}
-		key, _, at, keyErr := v.layout.splitVersion(probe.key[:0], iter.Key())
-		value, valueErr := iter.ValueAndErr()
-		rec, recordErr := decodeRecord(value)
-		if err := cmp.Or(keyErr, valueErr, recordErr); err != nil {
+		var at stamp
+		if key, _, at, err = v.layout.splitVersion(key[:0], iter.Key()); err != nil {
 			return false, err
 		}
-		probe = newItem(key, at, rec)
-		left.count, left.bytes = left.count-1, left.bytes-len(key)-len(value)
-		if it, ok := v.cur.GetHint(&probe, &hint); at.rev <= v.rev && (!ok || it.stamp() != at) {
-			s.visit(key, probe.bytes(), false)
+		stored, err := readVersion(iter, key, at)
+		if err != nil {
+			return false, err
+		}
+		left.count, left.bytes = left.count-1, left.bytes-len(key)-recordLen(&stored.header)
+		if it, ok := v.cur.GetHint(probe.of(key), &hint); at.rev <= v.rev && (!ok || it.stamp() != at) {
+			s.visit(key, stored.bytes(), false)
 		}
 	}
 	return false, iter.Error()

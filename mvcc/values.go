@@ -16,7 +16,7 @@ func (r *reader) values(ctx context.Context, items []*item) ([][]byte, error) {
 	var missing []int
 	size := 0
 	for i, it := range items {
-		if v, ok := inMemory(it); ok {
+		if v, ok := r.inMemory(it); ok {
 			values[i] = v
 			continue
 		}
@@ -27,7 +27,7 @@ func (r *reader) values(ctx context.Context, items []*item) ([][]byte, error) {
 		size += int(it.size)
 	}
 	if len(missing) >= minWalk {
-		byKey := func(a, b int) int { return bytes.Compare(items[a].key, items[b].key) }
+		byKey := func(a, b int) int { return bytes.Compare(items[a].key(), items[b].key()) }
 		if !slices.IsSortedFunc(missing, byKey) {
 			slices.SortFunc(missing, byKey)
 		}
@@ -47,7 +47,7 @@ func (r *reader) values(ctx context.Context, items []*item) ([][]byte, error) {
 // total length of these values.
 func (r *reader) walkValues(ctx context.Context, items []*item, missing []int, values [][]byte, size int) (err error) {
 	opts := r.layout.versionBounds()
-	opts.LowerBound = r.layout.appendVersions(nil, items[missing[0]].key)
+	opts.LowerBound = r.layout.appendVersions(nil, items[missing[0]].key())
 	iter, err := r.db.NewIter(opts)
 	if err != nil {
 		return fmt.Errorf("read values: %w", err)
@@ -60,16 +60,16 @@ func (r *reader) walkValues(ctx context.Context, items []*item, missing []int, v
 			return ctx.Err()
 		}
 		it := items[i]
-		r.buf = r.layout.appendVersion(r.buf[:0], it.key, it.mod, it.sub)
+		r.buf = r.layout.appendVersion(r.buf[:0], it.key(), it.mod, it.sub)
 		if !f.to(r.buf) || !bytes.Equal(f.Key(), r.buf) {
 			if err := f.Error(); err != nil {
 				return fmt.Errorf("read values: %w", err)
 			}
-			return fmt.Errorf("read value of %q at %d: no version: %w", it.key, it.mod, ErrCorrupt)
+			return fmt.Errorf("read value of %q at %d: no version: %w", it.key(), it.mod, ErrCorrupt)
 		}
 		b, err := f.ValueAndErr()
 		if err != nil {
-			return fmt.Errorf("read value of %q at %d: %w", it.key, it.mod, err)
+			return fmt.Errorf("read value of %q at %d: %w", it.key(), it.mod, err)
 		}
 		v, err := valueOf(it, b)
 		if err != nil {
@@ -82,15 +82,33 @@ func (r *reader) walkValues(ctx context.Context, items []*item, missing []int, v
 
 // value returns a version's value, from memory or Pebble. The result must not be changed.
 func (r *reader) value(it *item) ([]byte, error) {
-	if v, ok := inMemory(it); ok {
+	if v, ok := r.inMemory(it); ok {
 		return v, nil
 	}
 	return r.loadValue(it)
 }
 
 // inMemory returns a version's value if it is available without reading Pebble.
-func inMemory(it *item) (value []byte, ok bool) {
-	return it.value, it.value != nil || it.size == 0
+func (r *reader) inMemory(it *item) (value []byte, ok bool) {
+	if it.loaded {
+		return it.value(), true
+	}
+	value, ok = r.unstored[it]
+	return value, ok
+}
+
+// newVersion returns a version with its value. If the value is longer than limit, only this reader has it.
+func (r *reader) newVersion(h header, key, value []byte, limit int) *item {
+	h.size = int32(len(value))
+	if len(value) <= limit {
+		return newItem(h, key, value)
+	}
+	if r.unstored == nil {
+		r.unstored = make(map[*item][]byte)
+	}
+	it := newItem(h, key, nil)
+	r.unstored[it] = value
+	return it
 }
 
 // loadValue reads a version's value from Pebble.
@@ -98,7 +116,7 @@ func (r *reader) loadValue(it *item) ([]byte, error) { return r.loadValueUpTo(it
 
 // valueHasPrefix reports whether a version's value begins with prefix.
 func (r *reader) valueHasPrefix(it *item, prefix []byte) (_ bool, err error) {
-	head, ok := inMemory(it)
+	head, ok := r.inMemory(it)
 	if !ok {
 		head, err = r.loadValueUpTo(it, len(prefix))
 	}
@@ -107,10 +125,10 @@ func (r *reader) valueHasPrefix(it *item, prefix []byte) (_ bool, err error) {
 
 // loadValueUpTo reads at most the first n bytes of a version's value from Pebble.
 func (r *reader) loadValueUpTo(it *item, n int) (value []byte, err error) {
-	r.buf = r.layout.appendVersion(r.buf[:0], it.key, it.mod, it.sub)
+	r.buf = r.layout.appendVersion(r.buf[:0], it.key(), it.mod, it.sub)
 	b, closer, err := r.db.Get(r.buf)
 	if err != nil {
-		return nil, fmt.Errorf("read value of %q at %d: %w", it.key, it.mod, err)
+		return nil, fmt.Errorf("read value of %q at %d: %w", it.key(), it.mod, err)
 	}
 	defer func() { err = closeAfter(closer, err) }()
 	v, err := valueOf(it, b)
@@ -121,10 +139,10 @@ func (r *reader) loadValueUpTo(it *item, n int) (value []byte, err error) {
 func valueOf(it *item, b []byte) ([]byte, error) {
 	rec, err := decodeRecord(b)
 	if err != nil {
-		return nil, fmt.Errorf("read value of %q at %d: %w", it.key, it.mod, err)
+		return nil, fmt.Errorf("read value of %q at %d: %w", it.key(), it.mod, err)
 	}
 	if len(rec.value) != int(it.size) {
-		return nil, fmt.Errorf("read value of %q at %d: %d bytes, not %d: %w", it.key, it.mod, len(rec.value), it.size, ErrCorrupt)
+		return nil, fmt.Errorf("read value of %q at %d: %d bytes, not %d: %w", it.key(), it.mod, len(rec.value), it.size, ErrCorrupt)
 	}
 	return rec.value, nil
 }
