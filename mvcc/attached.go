@@ -7,8 +7,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-
-	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // AttachedAt returns the sorted keys that were attached to a lease at the view's revision (see At). now lists the keys
@@ -29,17 +27,14 @@ func (v *View) attachedAt(ctx context.Context, lease int64, now [][]byte) (list 
 	for _, key := range now {
 		attached[string(key)] = struct{}{}
 	}
-	changed, _, err := v.changedSince(ctx, keys.Span{}, v.rev, math.MaxInt)
+	changed, err := v.changedSince(ctx, v.rev)
 	if err != nil {
 		return nil, err
 	}
-	f, err := v.openChanged(ctx, keys.Span{}, v.rev)
-	if err != nil {
-		return nil, fmt.Errorf("read past: %w", err)
-	}
-	defer func() { err = closeAfter(f, err) }()
+	f := changedVersions{r: &v.reader, rev: v.rev, anyDeleted: true}
+	defer func() { err = closeAfter(&f, err) }()
 	for _, key := range changed {
-		then, err := v.versionAt(f, key, v.rev)
+		then, err := f.find(ctx, key)
 		if err != nil {
 			return nil, fmt.Errorf("read past of %q: %w", key, err)
 		}
@@ -54,4 +49,29 @@ func (v *View) attachedAt(ctx context.Context, lease int64, now [][]byte) (list 
 		list = append(list, []byte(key))
 	}
 	return list, nil
+}
+
+// changedSince returns the sorted keys that changed after rev.
+func (r *reader) changedSince(ctx context.Context, rev int64) (changed [][]byte, err error) {
+	h, err := openHistory(r.db, r.layout, stamp{rev: rev + 1}, r.top)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = closeAfter(h, err) }()
+	s := slab{rest: math.MaxInt}
+	for n := 1; h.next(); n++ {
+		if n%ctxInterval == 0 && ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		changed = append(changed, s.clone(h.key))
+	}
+	err = r.scanJournal(ctx, &journalScan{from: rev + 1, to: r.top}, func(c *journalChange) bool {
+		changed = append(changed, s.clone(c.key))
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(changed, bytes.Compare)
+	return slices.CompactFunc(changed, bytes.Equal), h.err
 }

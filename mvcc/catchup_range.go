@@ -83,13 +83,8 @@ func (c *catchUp) skip(start int64) error {
 // seek advances c.from to the next change in the range by seeking in the versions of each key. If the range has too
 // many keys, it sets c.tooManyKeys instead.
 func (c *catchUp) seek() (err error) {
-	l, span := c.s.layout, c.w.span
-	bounds := l.versionBounds()
-	bounds.LowerBound = l.appendVersions(nil, span.Start)
-	if !span.Unbounded() {
-		bounds.UpperBound = l.appendVersions(nil, span.End)
-	}
-	iter, err := c.s.db.NewIter(bounds)
+	l := c.s.layout
+	iter, err := c.s.db.NewIter(l.spanBounds(c.w.span))
 	if err != nil {
 		return err
 	}

@@ -42,6 +42,17 @@ func (l layout) versionBounds() *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.start(spaceVersions), UpperBound: l.start(spaceVersions + 1)}
 }
 
+// spanBounds returns the bounds of the versions of the keys in span.
+func (l layout) spanBounds(span keys.Span) *pebble.IterOptions {
+	bounds := &pebble.IterOptions{LowerBound: l.appendVersions(nil, span.Start)}
+	if span.Unbounded() {
+		bounds.UpperBound = l.start(spaceVersions + 1)
+	} else {
+		bounds.UpperBound = l.appendVersions(nil, span.End)
+	}
+	return bounds
+}
+
 // historyBounds returns the bounds of the history entries between stamp from and revision rev, inclusive.
 func (l layout) historyBounds(from stamp, rev int64) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: l.appendHistory(nil, from), UpperBound: l.appendHistory(nil, stamp{rev: rev + 1})}

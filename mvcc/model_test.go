@@ -166,7 +166,7 @@ type heldView struct {
 
 func (x *machine) writer() *Writer {
 	if x.w == nil {
-		x.s.journalLimits = tinyJournal
+		x.s.journalLimits, x.s.turnoverLimits = tinyJournal, turnoverLimits{block: 24, base: 48, perKey: 4}
 		x.w = x.s.NewWriter(x.db.NewBatch(), &x.leases)
 		x.w.LimitBatch(int(x.w.Rev()%3) * 50) // two of three batches overflow
 	}

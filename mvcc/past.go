@@ -13,28 +13,44 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// findPast looks up the versions in span as of rev. If few keys have changed since, it starts from the current versions
+// findPast passes c the versions in span as of rev, and returns its result. If it can, it starts from the current keys
 // instead of scanning Pebble.
-func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, req *pb.RangeRequest) (found, error) {
-	c := r.newPastCollector(req)
-	if r.pending == nil {
-		changed, ok, err := r.changedSince(ctx, span, rev, fewChanges+r.count(span)/keysPerChange)
-		if err != nil {
-			return found{}, err
+func (r *reader) findPast(ctx context.Context, span keys.Span, rev int64, c *pastCollector) (found, error) {
+	p, ok, err := r.keysAt(ctx, span, rev, c.none)
+	switch {
+	case err != nil:
+	case ok:
+		if !c.none {
+			err = r.collectKeys(ctx, &p, c)
 		}
-		if ok {
-			return c.result(r.findRecent(ctx, span, rev, changed, &c))
+		c.count = p.count
+	case c.none:
+		c.count, err = r.countStored(ctx, span, rev)
+	default:
+		err = r.collectStored(ctx, span, rev, c)
+		if err == nil && c.full() && !c.uncounted {
+			var rest int
+			rest, err = r.countStored(ctx, keys.Span{Start: keys.Next(c.items[len(c.items)-1].key()), End: span.End}, rev)
+			c.count += rest
 		}
 	}
+	return c.result(err)
+}
+
+// collectStored passes c the versions in span as of rev from a scan of Pebble, until it is full or, if it only counts, to the end.
+func (r *reader) collectStored(ctx context.Context, span keys.Span, rev int64, c *pastCollector) error {
 	var stopped error
-	err := r.eachPast(ctx, span, rev, func(v *version) bool {
+	err := r.eachPastOrDead(ctx, span, rev, func(v *version) bool {
+		if v.dead {
+			return true
+		}
 		c.past(v)
 		if c.count%ctxInterval == 0 {
 			stopped = r.scanned(ctx)
 		}
-		return stopped == nil
+		return stopped == nil && (c.none || !c.full())
 	})
-	return c.result(cmp.Or(err, stopped))
+	return cmp.Or(err, stopped)
 }
 
 // eagerBytes bounds the value bytes copied during a historical scan. Further values are loaded after charging the memory budget.
@@ -46,6 +62,11 @@ type pastCollector struct {
 	// limit is the number of versions needed, or 0 for all. none omits all versions, and bare omits their values.
 	limit      int
 	none, bare bool
+	// maxBytes, unless 0, makes the collector full with the second or later version that takes size above it. size is the
+	// logical size of the versions so far, less their values if bare is set.
+	maxBytes, size int64
+	// uncounted is set if the caller needs no count.
+	uncounted bool
 	// ranking, if not nil, collects the versions in place of found.items.
 	ranking *ranking
 	// copied counts the value bytes copied so far. Values up to revision stored are in Pebble and can be loaded later.
@@ -54,8 +75,8 @@ type pastCollector struct {
 	stored int64
 }
 
-func (r *reader) newPastCollector(req *pb.RangeRequest) pastCollector {
-	c := pastCollector{
+func (r *reader) newPastCollector(req *pb.RangeRequest) *pastCollector {
+	c := &pastCollector{
 		ranking: r.newRanking(req), stored: math.MaxInt64,
 		limit: rangeLimit(req), none: req.CountOnly,
 		bare: req.KeysOnly && req.SortTarget != pb.RangeRequest_VALUE,
@@ -75,7 +96,9 @@ func (c *pastCollector) result(err error) (found, error) {
 }
 
 // full reports whether further versions only need to be counted.
-func (c *pastCollector) full() bool { return c.none || c.limit > 0 && len(c.items) == c.limit }
+func (c *pastCollector) full() bool {
+	return c.none || c.limit > 0 && len(c.items) == c.limit || c.maxBytes > 0 && c.size > c.maxBytes && len(c.items) > 1
+}
 
 // past counts v, and collects a copy unless the collector is full.
 func (c *pastCollector) past(v *version) {
@@ -84,7 +107,7 @@ func (c *pastCollector) past(v *version) {
 		return
 	}
 	var value []byte
-	if !c.bare && (c.copied+len(v.value) <= eagerBytes || v.mod > c.stored || v.journaled) {
+	if !c.bare && (c.copied+len(v.value) <= max(eagerBytes, int(c.maxBytes)) || v.mod > c.stored || v.journaled) {
 		c.copied += len(v.value)
 		value = v.value
 	}
@@ -98,13 +121,8 @@ func (c *pastCollector) current(it *item) {
 	case c.ranking != nil:
 		c.ranking.offer(it)
 	default:
-		c.items = append(c.items, it)
+		c.items, c.size = append(c.items, it), c.size+it.chunkBytes(c.bare)
 	}
-}
-
-// eachPast calls fn for each key in span that existed at rev, in key order, until fn returns false.
-func (r *reader) eachPast(ctx context.Context, span keys.Span, rev int64, fn func(*version) bool) error {
-	return r.eachPastOrDead(ctx, span, rev, func(v *version) bool { return v.dead || fn(v) })
 }
 
 // eachPastOrDead calls fn in key order for the versions in span as of rev, including any tombstones, until fn returns false.
@@ -167,12 +185,7 @@ func (r *reader) overlay(ctx context.Context, span keys.Span, rev int64) ([]*ver
 // scanPast calls fn for the newest stored version up to rev of each key in
 // span, tombstones included, until fn returns false.
 func (r *reader) scanPast(ctx context.Context, span keys.Span, rev int64, fn func(*version) bool) (err error) {
-	opts := r.layout.versionBounds()
-	opts.LowerBound = r.layout.appendVersions(nil, span.Start)
-	if !span.Unbounded() {
-		opts.UpperBound = r.layout.appendVersions(nil, span.End)
-	}
-	iter, err := r.db.NewIter(opts)
+	iter, err := r.db.NewIter(r.layout.spanBounds(span))
 	if err != nil {
 		return fmt.Errorf("read past: %w", err)
 	}

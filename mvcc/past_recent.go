@@ -2,130 +2,190 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
+	"container/heap"
 	"context"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// A historical read undoes recent changes, instead of scanning Pebble, if they number at most fewChanges + n/keysPerChange for
-// a span of n keys. Looking up one old version costs about as much as scanning keysPerChange versions.
+// A historical read of n current keys uses the turnover log if it has to read at most fewBlocks + n/keysPerBlock full blocks.
+// Reading one block costs about as much as scanning keysPerBlock keys in Pebble.
 const (
-	fewChanges    = 16
-	keysPerChange = 8
+	fewBlocks    = 4
+	keysPerBlock = 16
 )
 
-// changedSince returns the sorted keys in span that changed after rev. It gives up and returns false if it would have
-// to examine more than about limit changes, including those outside span.
-func (r *reader) changedSince(ctx context.Context, span keys.Span, rev int64, limit int) (changed [][]byte, ok bool, err error) {
-	h, err := openHistory(r.db, r.layout, stamp{rev: rev + 1}, r.top)
-	if err != nil {
-		return nil, false, err
-	}
-	defer func() { err = closeAfter(h, err) }()
-	s := slab{rest: math.MaxInt}
-	for n := 1; h.next(); n++ {
-		if n > limit {
-			return nil, false, nil
-		}
-		if n%ctxInterval == 0 && ctx.Err() != nil {
-			return nil, false, ctx.Err()
-		}
-		if span.Contains(h.key) {
-			changed = append(changed, s.clone(h.key))
-		}
-	}
-	scan := journalScan{span: span, from: rev + 1, to: r.top, maxWork: min(limit, math.MaxInt/(2*journalPerRecord))*journalPerRecord + 2*indexWork}
-	err = r.scanJournal(ctx, &scan, func(c *journalChange) bool {
-		changed = append(changed, s.clone(c.key))
-		return true
-	})
-	if err != nil || scan.from <= scan.to {
-		return nil, false, err
-	}
-	slices.SortFunc(changed, bytes.Compare)
-	return slices.CompactFunc(changed, bytes.Equal), true, h.err
+// pastKeys describes the keys of a span at a revision, by how they differ from the current keys.
+type pastKeys struct {
+	span keys.Span
+	rev  int64
+	// count is the number of keys at rev.
+	count int
+	// deleted has those of them that were deleted since. The others are the current keys that were created up to rev.
+	deleted keyHeap
 }
 
-// findRecent passes c the versions in span as of rev. changed must list exactly the keys that have changed since.
-func (r *reader) findRecent(ctx context.Context, span keys.Span, rev int64, changed [][]byte, c *pastCollector) (err error) {
-	f, err := r.openChanged(ctx, span, rev)
-	if err != nil {
-		return fmt.Errorf("read past: %w", err)
+// keyHeap is a min-heap. A page needs only its first keys, so sorting all would be a waste.
+type keyHeap [][]byte
+
+func (h *keyHeap) Len() int           { return len(*h) }
+func (h *keyHeap) Less(i, j int) bool { return bytes.Compare((*h)[i], (*h)[j]) < 0 }
+func (h *keyHeap) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+
+// Push is never called, because the heap is complete before it is ordered.
+func (*keyHeap) Push(any) {}
+
+// Pop drops the last key, which the caller has already read.
+func (h *keyHeap) Pop() any {
+	*h = (*h)[:len(*h)-1]
+	return nil
+}
+
+// keysAt finds the keys of span at rev in memory. It returns false if it cannot, or if a scan of Pebble is cheaper.
+// With countOnly, the result lacks the deleted keys.
+func (r *reader) keysAt(ctx context.Context, span keys.Span, rev int64, countOnly bool) (_ pastKeys, ok bool, _ error) {
+	p := pastKeys{span: span, rev: rev}
+	if r.st == nil {
+		return p, false, nil
 	}
-	defer func() { err = closeAfter(f, err) }()
-	// The closure removes the first key from changed, and collects that key's version as of rev.
-	then := func() error {
-		v, err := r.versionAt(f, changed[0], rev)
-		if err != nil {
-			return fmt.Errorf("read past of %q: %w", changed[0], err)
-		}
-		if !v.dead {
-			c.past(&v)
-		}
-		changed = changed[1:]
-		return nil
-	}
-	// Count the unchanged keys up front, so that the walk can stop at the limit.
-	c.count = r.count(span)
-	for _, key := range changed {
-		if r.get(key) != nil {
-			c.count--
+	if span.IsPoint() {
+		if it := r.get(span.Start); it != nil && it.create <= rev {
+			p.count = 1
+			return p, true, nil
 		}
 	}
+	p.count = r.count(span)
+	full, open := r.st.turnover.after(rev)
+	if len(full) > fewBlocks+p.count/keysPerBlock || !r.st.turnover.complete(span, rev) {
+		return p, false, nil
+	}
+	undo := func(key []byte, changed, create int64) {
+		switch {
+		case changed <= rev || !span.Contains(key):
+		case create == 0:
+			p.count--
+		case create > rev || countOnly:
+			p.count++
+		default:
+			p.count++
+			p.deleted = append(p.deleted, key)
+		}
+	}
+	for i := range full {
+		full[i].each(undo)
+		if i%blocksPerInterval != blocksPerInterval-1 {
+			continue
+		}
+		if err := r.scanned(ctx); err != nil {
+			return p, false, err
+		}
+	}
+	open.each(undo)
+	return p, true, nil
+}
+
+// blocksPerInterval is how many blocks of the turnover log count as ctxInterval scanned versions.
+const blocksPerInterval = 8
+
+// collectKeys passes c the versions of p's keys, until it is full. It reads Pebble only for keys that have changed since.
+func (r *reader) collectKeys(ctx context.Context, p *pastKeys, c *pastCollector) (err error) {
+	changed := changedVersions{r: r, span: p.span, rev: p.rev, anyDeleted: len(p.deleted) > 0}
+	defer func() { err = closeAfter(&changed, err) }()
 	n := 0
-	r.ascend(span, func(it *item) bool {
+	// visit handles one key, of which it is the current version or nil.
+	visit := func(key []byte, it *item) {
+		switch {
+		case it != nil && it.mod <= p.rev:
+			c.current(it)
+		case it == nil || it.create <= p.rev:
+			err = changed.collect(ctx, key, c)
+		}
 		n++
-		if n%ctxInterval == 0 {
+		if n%ctxInterval == 0 && err == nil {
 			err = r.scanned(ctx)
 		}
-		for err == nil && len(changed) > 0 && bytes.Compare(changed[0], it.key()) < 0 {
-			err = then()
-		}
-		switch {
-		case err != nil:
-		case len(changed) > 0 && bytes.Equal(changed[0], it.key()):
-			err = then()
-		default:
-			c.current(it)
-		}
-		return err == nil && !c.full()
-	})
-	for err == nil && len(changed) > 0 {
-		err = then()
 	}
+	more := func() bool { return err == nil && !c.full() }
+	// visitDeleted handles the deleted keys up to limit, or all of them if that is nil.
+	visitDeleted := func(limit []byte) {
+		for len(p.deleted) > 0 && more() && (limit == nil || bytes.Compare(p.deleted[0], limit) <= 0) {
+			visit(p.deleted[0], nil)
+			heap.Pop(&p.deleted)
+		}
+	}
+	heap.Init(&p.deleted)
+	r.ascend(p.span, func(it *item) bool {
+		visitDeleted(it.key())
+		if more() {
+			visit(it.key(), it)
+		}
+		return more()
+	})
+	visitDeleted(nil)
 	return err
 }
 
-// changedVersions looks up the earlier versions of keys that have changed since a revision.
+// changedVersions looks up the versions at rev of keys in span that have changed since, in key order. It opens Pebble
+// at the first lookup.
 type changedVersions struct {
-	forward
+	r    *reader
+	span keys.Span
+	rev  int64
+	// anyDeleted is set if a key may have been deleted since rev.
+	anyDeleted bool
 
+	versions forward
 	// journaled lists the versions that exist only in the journal, in key order.
 	journaled []*item
 }
 
-// openChanged prepares for calls of versionAt on the keys in span that changed after rev. The caller closes the result.
-func (r *reader) openChanged(ctx context.Context, span keys.Span, rev int64) (*changedVersions, error) {
-	journaled, err := r.deletedAfter(ctx, span, rev)
-	if err != nil {
-		return nil, err
+func (f *changedVersions) open(ctx context.Context) (err error) {
+	if f.anyDeleted {
+		if f.journaled, err = f.r.deletedAfter(ctx, f.span, f.rev); err != nil {
+			return err
+		}
+		slices.SortFunc(f.journaled, inStorageOrder)
 	}
-	slices.SortFunc(journaled, inStorageOrder)
-	iter, err := r.db.NewIter(r.layout.versionBounds())
-	return &changedVersions{newForward(iter), journaled}, err
+	iter, err := f.r.db.NewIter(f.r.layout.spanBounds(f.span))
+	f.versions = newForward(iter)
+	return err
 }
 
-// versionAt returns the newest version of key up to rev, or a tombstone if there is none. It is valid until f moves.
-func (r *reader) versionAt(f *changedVersions, key []byte, rev int64) (version, error) {
+// Close releases the Pebble iterator.
+func (f *changedVersions) Close() error {
+	if f.versions.Iterator == nil {
+		return nil
+	}
+	return f.versions.Close()
+}
+
+// find returns the version of key, or a tombstone if there is none. It is valid until the next call.
+func (f *changedVersions) find(ctx context.Context, key []byte) (version, error) {
+	if f.versions.Iterator == nil {
+		if err := f.open(ctx); err != nil {
+			return version{}, err
+		}
+	}
 	if i, ok := slices.BinarySearchFunc(f.journaled, key, func(it *item, key []byte) int { return bytes.Compare(it.key(), key) }); ok {
 		return versionOf(f.journaled[i]), nil
 	}
-	r.buf = r.layout.appendVersion(r.buf[:0], key, rev, maxSub)
-	if !f.to(r.buf) {
-		return missing(key), f.Error()
+	r := f.r
+	r.buf = r.layout.appendVersion(r.buf[:0], key, f.rev, maxSub)
+	if !f.versions.to(r.buf) {
+		return missing(key), f.versions.Error()
 	}
-	return versionOfKey(f.Iterator, key, r.buf)
+	return versionOfKey(f.versions.Iterator, key, r.buf)
+}
+
+// collect passes c the version of a key that existed at f.rev.
+func (f *changedVersions) collect(ctx context.Context, key []byte, c *pastCollector) error {
+	v, err := f.find(ctx, key)
+	if err != nil || v.dead {
+		return fmt.Errorf("read %q at %d: %w", key, f.rev, cmp.Or(err, ErrCorrupt))
+	}
+	c.past(&v)
+	return nil
 }

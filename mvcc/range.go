@@ -98,7 +98,7 @@ func (r *reader) find(ctx context.Context, req *pb.RangeRequest) (found, error) 
 	}
 	switch {
 	case past:
-		return r.findPast(ctx, span, rev, req)
+		return r.findPast(ctx, span, rev, r.newPastCollector(req))
 	case req.CountOnly:
 		return found{count: r.count(span)}, nil
 	case r.byCreation(req, span):

@@ -31,6 +31,8 @@ type reader struct {
 	floor int64
 	// top is the lowest revision that the in-memory trees can serve: they contain no change above it.
 	top int64
+	// st is the published state that a View reads. It is nil in a Writer.
+	st *state
 	// pending holds the current batch's changes. It is nil in a View.
 	pending *pending
 	// unstored has the values that are neither in their items nor in Pebble, such as the long ones of the current batch.

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -112,37 +113,39 @@ func (c *chunker) next(ctx context.Context) (resp *pb.RangeResponse, last bool, 
 // items returns the versions of the next chunk, at least one if there is any,
 // and whether more follow them.
 func (c *chunker) items(ctx context.Context) (items []*item, more bool, err error) {
-	room, size := c.maxKeys, 0
+	room, size := c.maxKeys, int64(0)
 	if c.req.Limit > 0 {
 		room = int(min(int64(room), c.req.Limit-c.sent))
 	}
-	// fits adds a version's size to the chunk's, and reports whether the version fits.
-	fits := func(key, value int) bool {
-		size += key + versionOverhead
-		if !c.req.KeysOnly {
-			size += value
-		}
-		more = len(items) == room || len(items) > 0 && size > c.maxBytes
-		return !more
-	}
-	if c.past {
-		err = c.v.eachPast(ctx, c.rest, c.rev, func(v *version) bool {
-			ok := fits(len(v.key), len(v.value))
-			if ok {
-				items = append(items, v.item())
-			}
-			return ok
-		})
-		return items, more, err
-	}
-	c.v.ascend(c.rest, func(it *item) bool {
-		ok := fits(int(it.keyLen), int(it.size))
-		if ok {
+	add := func(it *item) bool {
+		size += it.chunkBytes(c.req.KeysOnly)
+		more = len(items) == room || len(items) > 0 && size > int64(c.maxBytes)
+		if !more {
 			items = append(items, it)
 		}
-		return ok
-	})
-	return items, more, ctx.Err()
+		return !more
+	}
+	if !c.past {
+		c.v.ascend(c.rest, add)
+		return items, more, ctx.Err()
+	}
+	collector := c.v.newPastCollector(c.req)
+	collector.limit, collector.maxBytes, collector.uncounted = room+1, max(int64(c.maxBytes), 1), true
+	f, err := c.findPast(ctx, collector)
+	for _, it := range f.items {
+		if !add(it) {
+			break
+		}
+	}
+	return items, more, err
+}
+
+// chunkBytes returns the size that a version adds to a chunk.
+func (it *item) chunkBytes(keysOnly bool) int64 {
+	if keysOnly {
+		return it.bytes() - int64(it.size)
+	}
+	return it.bytes()
 }
 
 // remaining counts the keys in the unread part of the span.
@@ -150,10 +153,13 @@ func (c *chunker) remaining(ctx context.Context) (int, error) {
 	if !c.past {
 		return c.v.count(c.rest), nil
 	}
-	n := 0
-	err := c.v.eachPast(ctx, c.rest, c.rev, func(*version) bool {
-		n++
-		return true
-	})
-	return n, err
+	f, err := c.findPast(ctx, &pastCollector{none: true})
+	return f.count, err
+}
+
+// findPast reads the unread part of the span. It releases any slot in the CPU budget, because the caller may wait for a client next.
+func (c *chunker) findPast(ctx context.Context, collector *pastCollector) (found, error) {
+	defer c.v.turn.Release()
+	f, err := c.v.findPast(ctx, c.rest, c.rev, collector)
+	return f, cmp.Or(err, ctx.Err())
 }

@@ -66,11 +66,7 @@ func (s *sizeScan) current(v *View) (more bool, _ error) {
 }
 
 func (s *sizeScan) superseded(v *View) (more bool, err error) {
-	bounds := v.layout.versionBounds()
-	if !s.span.Unbounded() {
-		bounds.UpperBound = v.layout.appendVersions(nil, s.span.End)
-	}
-	iter, err := v.db.NewIter(bounds)
+	iter, err := v.db.NewIter(v.layout.spanBounds(s.span))
 	if err != nil {
 		return false, err
 	}
