@@ -37,6 +37,10 @@ type localShard struct {
 	seen *atomic.Int64
 	// refreshing is set while a request of KeepResolved is in flight.
 	refreshing atomic.Bool
+	// dispatched is a revision up to which the store has notified its live watchers of all events and key locks.
+	dispatched atomic.Int64
+	// wanted is the highest revision that a watcher has asked to close.
+	wanted atomic.Int64
 }
 
 var _ dataShard = (*localShard)(nil)
@@ -206,4 +210,7 @@ func (s *localShard) newWatchers(notify func()) shardWatchers { return s.NewNoti
 
 func (s *localShard) present() int64 { return s.Resolved() }
 
-func (s *localShard) want(rev int64) { s.r.revisionCloser.want(s, rev) }
+func (s *localShard) want(rev int64) {
+	raiseTo(&s.wanted, rev)
+	s.r.revisionCloser.want(s, rev)
+}

@@ -53,8 +53,9 @@ type feed struct {
 	g     *WatchGroup
 	d     dataShard
 	group shardWatchers
-	// merged is set if the feed serves one sub-watcher of a merged watcher, and nil for a shared feed.
+	// merged and sub are set if the feed serves one sub-watcher of a merged watcher, and nil for a shared feed.
 	merged *mergedWatcher
+	sub    *subWatcher
 	// listed is set while the feed is in g.ready; protected by g.mu.
 	listed bool
 }
@@ -80,8 +81,8 @@ func (r *Router) NewWatchGroup() Watchers {
 	}
 }
 
-func (g *WatchGroup) newFeed(d dataShard, m *mergedWatcher) *feed {
-	f := &feed{g: g, d: d, merged: m}
+func (g *WatchGroup) newFeed(d dataShard, m *mergedWatcher, sub *subWatcher) *feed {
+	f := &feed{g: g, d: d, merged: m, sub: sub}
 	f.group = d.newWatchers(f.notify)
 	if g.stream != nil {
 		f.group.Pace(g.stream, &g.r.history)
@@ -95,6 +96,9 @@ func (f *feed) notify() {
 	if !f.listed {
 		f.listed = true
 		f.g.ready = append(f.g.ready, f)
+	}
+	if f.sub != nil {
+		f.merged.noteWokenLocked(f.sub)
 	}
 	f.g.mu.Unlock()
 	f.g.signal()
@@ -197,7 +201,7 @@ func (g *WatchGroup) open(id int64, parts []part, o mvcc.WatchOptions, from curs
 	}
 	f := g.shared[parts[0].d]
 	if f == nil {
-		f = g.newFeed(parts[0].d, nil)
+		f = g.newFeed(parts[0].d, nil, nil)
 		g.shared[parts[0].d] = f
 	}
 	g.watches[id] = watcher{feed: f, options: o}

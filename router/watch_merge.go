@@ -1,6 +1,7 @@
 package router
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -15,6 +16,12 @@ type mergedWatcher struct {
 	id          int64
 	g           *WatchGroup
 	subWatchers []*subWatcher
+	// quiet has the shard of each quiet sub-watcher at that one's index (watch_quiet.go), and active lists the others.
+	// Invariant: a sub-watcher with buffered events is active.
+	quiet  []*localShard
+	active []*subWatcher
+	// woken lists the sub-watchers that were notified since the last activate; protected by g.mu.
+	woken []*subWatcher
 	// start is the requested start revision, or 0 to start after the watcher's creation.
 	start int64
 	// Events at or below revision after are dropped. It is the last delivered revision, or initially the watcher's creation
@@ -33,6 +40,10 @@ type mergedWatcher struct {
 type subWatcher struct {
 	feed *feed
 	span keys.Span
+	// index is the position in mergedWatcher.subWatchers.
+	index int
+	// woken is set while the sub-watcher is in mergedWatcher.woken; protected by WatchGroup.mu.
+	woken bool
 	// buffered has the undelivered events, as whole revisions in ascending order.
 	buffered []*mvccpb.Event
 	// positions has each buffered event's position among its revision's changes on all shards.
@@ -53,13 +64,14 @@ const (
 // newMerged starts a watcher of several shards. rev is the highest revision at which a sub-watcher was registered. A
 // watcher without a start revision begins after rev, so that no sub-watcher needs to read history.
 func (g *WatchGroup) newMerged(id int64, parts []part, o mvcc.WatchOptions, from cursors) (m *mergedWatcher, rev int64) {
-	m = &mergedWatcher{id: id, g: g, start: o.Start}
-	for _, p := range parts {
+	m = &mergedWatcher{id: id, g: g, start: o.Start, quiet: make([]*localShard, len(parts))}
+	for i, p := range parts {
 		g.r.revisionCloser.watch(p.d, 1)
-		added := &subWatcher{span: p.span}
+		added := &subWatcher{span: p.span, index: i}
 		m.subWatchers = append(m.subWatchers, added)
-		rev = max(rev, added.open(g.newFeed(p.d, m), o, from.of(p.span)))
+		rev = max(rev, added.open(g.newFeed(p.d, m, added), o, from.of(p.span)))
 	}
+	m.active = slices.Clone(m.subWatchers)
 	if m.start == 0 && from == nil {
 		m.after = rev
 	} else if from == nil {
@@ -104,7 +116,7 @@ func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 			m.close()
 			return mvcc.WatchBatch{ID: m.id, CompactRev: max(compacted, m.g.r.system.State().Order.Compacted)}, true, nil
 		}
-		if m.awaitPast() {
+		if m.newest() == 0 || m.awaitPast() {
 			break
 		}
 		if b, ok := m.take(m.complete()); ok {
@@ -118,9 +130,10 @@ func (m *mergedWatcher) poll() (mvcc.WatchBatch, bool, error) {
 	return mvcc.WatchBatch{}, false, nil
 }
 
-// fill polls the sub-watchers with empty buffers. If one was compacted, it returns the compaction revision.
+// fill polls the active sub-watchers with empty buffers. If one was compacted, it returns the compaction revision.
 func (m *mergedWatcher) fill() (compacted int64, err error) {
-	for _, p := range m.subWatchers {
+	m.activate()
+	for _, p := range m.active {
 		for len(p.buffered) == 0 {
 			b, ok, err := p.feed.pollShard()
 			if err != nil || b.CompactRev != 0 {
@@ -133,6 +146,7 @@ func (m *mergedWatcher) fill() (compacted int64, err error) {
 			p.positions = b.SubRevisions[len(b.Events)-len(p.buffered):]
 		}
 	}
+	m.deactivate()
 	return 0, nil
 }
 
@@ -144,13 +158,12 @@ func eventsAfter(events []*mvccpb.Event, rev int64) []*mvccpb.Event {
 	return events
 }
 
-// complete returns the revision up to which the events of all shards are buffered or delivered.
+// complete returns the revision, at most the newest buffered one, up to which the events of all shards are buffered or delivered.
 func (m *mergedWatcher) complete() int64 {
-	low := int64(-1)
-	for _, p := range m.subWatchers {
-		if at := p.complete(); low < 0 || at < low {
-			low = at
-		}
+	low := m.quietUpTo(m.newest())
+	m.activate()
+	for _, p := range m.active {
+		low = min(low, p.complete())
 	}
 	return low
 }
@@ -197,7 +210,7 @@ func (m *mergedWatcher) take(rev int64) (mvcc.WatchBatch, bool) {
 
 // next returns the sub-watcher with the next event of revision rev, or nil.
 func (m *mergedWatcher) next(rev int64) (first *subWatcher) {
-	for _, p := range m.subWatchers {
+	for _, p := range m.active {
 		if len(p.buffered) == 0 || p.buffered[0].Kv.ModRevision != rev {
 			continue
 		}
@@ -211,7 +224,7 @@ func (m *mergedWatcher) next(rev int64) (first *subWatcher) {
 // oldest returns the sub-watcher with the oldest buffered event, or nil.
 func (m *mergedWatcher) oldest() *subWatcher {
 	var first *subWatcher
-	for _, p := range m.subWatchers {
+	for _, p := range m.active {
 		if len(p.buffered) > 0 && (first == nil || p.buffered[0].Kv.ModRevision < first.buffered[0].Kv.ModRevision) {
 			first = p
 		}
@@ -221,7 +234,7 @@ func (m *mergedWatcher) oldest() *subWatcher {
 
 // newest returns the revision of the newest buffered event, or 0.
 func (m *mergedWatcher) newest() (rev int64) {
-	for _, p := range m.subWatchers {
+	for _, p := range m.active {
 		if n := len(p.buffered); n > 0 {
 			rev = max(rev, p.buffered[n-1].Kv.ModRevision)
 		}
@@ -251,15 +264,12 @@ func (m *mergedWatcher) awaitPast() (waits bool) {
 }
 
 // await asks the shards with empty buffers to resolve the newest buffered revision. It returns true if the group will
-// be woken or nothing is buffered, and false if the caller should poll again at once.
+// be woken, and false if the caller should poll again at once.
 func (m *mergedWatcher) await() bool {
-	newest := m.newest()
-	if newest == 0 {
-		return true
-	}
-	waits := false
-	for _, p := range m.subWatchers {
-		switch {
+	newest, waits := m.newest(), false
+	for i, p := range m.subWatchers {
+		switch d := m.quiet[i]; {
+		case d != nil && (d.dispatched.Load() >= newest || waits && d.wanted.Load() >= newest):
 		case len(p.buffered) > 0:
 		case !waits:
 			waits = !p.feed.await(newest)

@@ -43,7 +43,7 @@ func (p *subWatcher) buffer(events []*mvccpb.Event) {
 // sub-watchers, which could lose queued events or pinned history below a compaction.
 func (m *mergedWatcher) shed() {
 	g := m.g
-	for _, p := range m.subWatchers {
+	for _, p := range m.active {
 		if p.charged <= delivery.SmallBytes || g.stream.Admit(0) {
 			continue
 		}
@@ -51,7 +51,7 @@ func (m *mergedWatcher) shed() {
 		if from := p.buffered[0].Kv.ModRevision; from > max(p.feed.d.Compacted(), g.r.system.State().Order.Compacted) {
 			p.feed.group.Close()
 			p.buffer(nil)
-			p.open(g.newFeed(p.feed.d, m), g.watches[m.id].options, from)
+			p.open(g.newFeed(p.feed.d, m, p), g.watches[m.id].options, from)
 		}
 	}
 }
