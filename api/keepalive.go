@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -33,13 +34,18 @@ const repeatsPerYield = 32
 // errRequeued aborts a renewal that was moved to another lane's queue. A worker of that lane retries it.
 var errRequeued = errors.New("the renewal was queued again")
 
-// keepAlive is one LeaseKeepAlive stream. Its handler passes each request to a worker at once, so that a lease
-// is renewed when its keepalive has been read, whatever other leases of the stream wait for.
+// keepAlive is one LeaseKeepAlive stream. Its reader passes each request to a worker at once, so that a lease
+// is renewed when its keepalive has been read, whatever other leases of the stream wait for. The requests of a
+// burst are renewed in batches (keepalive_batch.go).
 type keepAlive struct {
 	service *leaseService
 	stream  pb.Lease_LeaseKeepAliveServer
 	queue   *renewalQueue
 
+	// startMu is held while the reader starts a renewal. It starts none after the context has ended.
+	startMu sync.Mutex
+	// arrived, of capacity 1, signals that the reader has started a renewal.
+	arrived chan struct{}
 	// work passes renewals to idle workers; it has no buffer.
 	work chan renewal
 	// failed receives the first error of a worker.
@@ -57,6 +63,7 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 		service: s,
 		stream:  stream,
 		queue:   newRenewalQueue(s.keepalives.Stream(budget.ClientOf(stream.Context()))),
+		arrived: make(chan struct{}, 1),
 		work:    make(chan renewal),
 		failed:  make(chan error, 1),
 	}
@@ -66,70 +73,80 @@ func newKeepAlive(s *leaseService, stream pb.Lease_LeaseKeepAliveServer) *keepAl
 func (k *keepAlive) run() error {
 	ctx, cancel := context.WithCancel(k.stream.Context())
 	defer k.queue.close()
-	defer k.workers.Wait()
-	defer cancel()
+	defer func() {
+		cancel()
+		// The reader outlives the handler, so wait until it can start no more workers.
+		k.startMu.Lock()
+		defer k.startMu.Unlock()
+		k.workers.Wait()
+	}()
 
-	in := receive(k.service.streams, k.stream.Recv)
-	defer in.close()
+	ended := make(chan error, 1)
+	k.service.streams.readers.Go(func() { ended <- k.read(ctx) })
 	if requiresLeader(ctx) {
 		var watching sync.WaitGroup
 		defer watching.Wait()
 		defer cancel()
 		watching.Go(func() { k.fail(k.awaitLeaderLoss(ctx)) })
 	}
-	err := k.read(ctx, in)
-	if errors.Is(err, io.EOF) {
-		return k.finish()
+	var err error
+	select {
+	case err = <-ended:
+		if errors.Is(err, io.EOF) {
+			return k.finish()
+		}
+	case err = <-k.failed:
+	case <-ctx.Done():
+		err = apierr.EndOf(ctx)
 	}
 	if apierr.TimedOut(err) && k.short.Load() {
-		k.serveLastBurst(ctx, in)
+		k.awaitLastBurst(ctx)
 	}
 	return err
 }
 
-// read starts renewals until the stream has to end. It returns io.EOF if the client has closed its side.
-func (k *keepAlive) read(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest]) error {
+// read starts renewals until the stream ends. It returns io.EOF if the client has closed its side.
+func (k *keepAlive) read(ctx context.Context) error {
 	for {
-		requests := in.requests
-		if k.queue.full() {
-			requests = nil
-		}
-		select {
-		case r := <-requests:
-			k.start(ctx, r.GetID())
-			if k.queue.repeats >= repeatsPerYield {
-				k.queue.repeats = 0
-				runtime.Gosched()
-			}
-		case <-k.queue.room:
-		case err := <-in.ended:
-			if errors.Is(err, io.EOF) {
-				return err
-			}
-			return apierr.Status(err)
-		case err := <-k.failed:
+		r, err := k.stream.Recv()
+		if errors.Is(err, io.EOF) {
 			return err
-		case <-ctx.Done():
+		}
+		if err != nil {
+			return apierr.Status(err)
+		}
+		for ctx.Err() == nil && k.queue.full() {
+			select {
+			case <-k.queue.room:
+			case <-ctx.Done():
+			}
+		}
+		if ctx.Err() != nil {
 			return apierr.EndOf(ctx)
+		}
+		k.start(ctx, r.GetID())
+		select {
+		case k.arrived <- struct{}{}:
+		default:
+		}
+		if k.queue.repeats >= repeatsPerYield {
+			k.queue.repeats = 0
+			runtime.Gosched()
 		}
 	}
 }
 
-// serveLastBurst serves the client's next burst of keepalives.
-func (k *keepAlive) serveLastBurst(ctx context.Context, in *inbox[pb.LeaseKeepAliveRequest]) {
-	end := time.After(maxBurstWait)
-	for first := true; !k.queue.full(); first = false {
-		select {
-		case r := <-in.requests:
-			if first {
-				end = time.After(burstTime)
-			}
-			k.start(ctx, r.GetID())
-		case <-end:
-			return
-		case <-ctx.Done():
-			return
-		}
+// awaitLastBurst waits while the reader serves the client's next burst of keepalives.
+func (k *keepAlive) awaitLastBurst(ctx context.Context) {
+	select {
+	case <-k.arrived: // of an earlier burst
+	default:
+	}
+	select {
+	case <-k.arrived:
+		timing.Sleep(ctx, burstTime)
+	case <-time.After(maxBurstWait):
+	case <-ctx.Done():
 	}
 }
 
@@ -143,9 +160,16 @@ func (k *keepAlive) fail(err error) {
 
 // start queues a keepalive, and gives its shard another worker if the bounds allow that.
 func (k *keepAlive) start(ctx context.Context, id int64) {
+	k.startMu.Lock()
+	defer k.startMu.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
 	r, ok := k.queue.add(k.service.routes.ShardOfLease(id), id)
 	switch {
 	case !ok:
+	case r.batches:
+		k.workers.Go(func() { k.serveBatches(ctx, r.lane) })
 	case k.queue.claimIdle():
 		select {
 		case k.work <- r:
@@ -208,10 +232,16 @@ func (k *keepAlive) renew(ctx context.Context, r renewal, admit router.AdmitFunc
 		return apierr.Status(err)
 	case err != nil:
 		return apierr.OrNoLeader(k.service.cluster.Leader(), err)
-	case resp.TTL > 0 && resp.TTL <= shortTTL:
-		k.short.Store(true)
 	}
 	resp.Header = header
+	return k.respond(r, resp)
+}
+
+// respond sends resp once for each keepalive of a renewal.
+func (k *keepAlive) respond(r renewal, resp *pb.LeaseKeepAliveResponse) error {
+	if resp.TTL > 0 && resp.TTL <= shortTTL {
+		k.short.Store(true)
+	}
 	if repeats := r.requests - 1; repeats > 0 {
 		k.queue.addUnsent(repeats)
 		defer k.queue.addUnsent(-repeats)

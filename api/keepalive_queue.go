@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 )
@@ -31,6 +32,8 @@ type renewal struct {
 	lane *renewalLane
 	// requests is the number of keepalives to respond to. It is 0 if they were requeued in another lane.
 	requests int
+	// batches, if set, asks the caller of add to serve the lane's batches instead of one lease.
+	batches bool
 }
 
 // renewalLane holds the renewals that need the same shards. The queue's mutex protects it.
@@ -41,6 +44,12 @@ type renewalLane struct {
 	waiting []int64
 	// busy counts the workers of this lane. Invariant: it is positive while waiting is not empty.
 	busy int
+	// gathered lists the leases that wait for a batch, oldest first.
+	gathered []int64
+	// batching is set while a goroutine serves the lane's batches. Invariant: it is set while gathered is not empty.
+	batching bool
+	// singleUntil is the end of the pause after a failed batch.
+	singleUntil time.Time
 }
 
 // renewalQueue schedules the keepalives of one stream, so that a shard that does not respond cannot delay the
@@ -50,7 +59,7 @@ type renewalQueue struct {
 	room chan struct{}
 	// share is the stream's share of the node's keepalive budget. Each lease that is queued or being renewed counts against it.
 	share *budget.KeepaliveStream
-	// repeats counts keepalives for leases that were already queued or being renewed. Only the stream's handler uses it.
+	// repeats counts keepalives for leases that were already queued or being renewed. Only the stream's reader uses it.
 	repeats int
 
 	mu sync.Mutex
@@ -69,6 +78,8 @@ type renewalQueue struct {
 	unsent int
 	// busy and idle count workers.
 	busy, idle int
+	// batching counts the lanes that serve batches.
+	batching int
 }
 
 func newRenewalQueue(share *budget.KeepaliveStream) *renewalQueue {
@@ -86,7 +97,7 @@ func (q *renewalQueue) full() bool {
 }
 
 // addUnsent adds n, which may be negative, to the count of unsent responses to duplicate keepalives. A stream
-// that is paused on this count is woken later, when the worker calls next.
+// that is paused on this count is woken later, when the renewal ends.
 func (q *renewalQueue) addUnsent(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -115,8 +126,11 @@ func (q *renewalQueue) add(shardID uint64, id int64) (r renewal, ok bool) {
 	}
 	q.requests[id]++
 	if q.requests[id] == 1 && q.renewing[id] == 0 {
-		s.waiting = append(s.waiting, id)
 		q.share.Begin(id)
+		if q.gathers(s) {
+			return q.gather(s, id)
+		}
+		s.waiting = append(s.waiting, id)
 	} else {
 		q.repeats++
 	}
@@ -167,25 +181,25 @@ func (q *renewalQueue) move(r *renewal, shards []uint64) (successor renewal, ok 
 func (q *renewalQueue) next(done renewal) (r renewal, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if done.requests > 0 {
-		delete(q.renewing, done.id)
-		if q.requests[done.id] > 0 {
-			done.lane.waiting = append(done.lane.waiting, done.id)
-		} else {
-			q.share.End(done.id)
-		}
+	if done.requests > 0 && q.end(done.id) {
+		done.lane.waiting = append(done.lane.waiting, done.id)
 	}
 	return q.vacate(done.lane)
 }
 
+// end ends the renewal of a lease. It returns true if more keepalives have arrived, and the caller must queue the lease.
+func (q *renewalQueue) end(id int64) (again bool) {
+	delete(q.renewing, id)
+	if q.requests[id] > 0 {
+		return true
+	}
+	q.share.End(id)
+	return false
+}
+
 // vacate removes a worker from a lane. If a lease is waiting there and the lane has room, it returns that lease's renewal.
 func (q *renewalQueue) vacate(s *renewalLane) (r renewal, ok bool) {
-	if q.paused {
-		select {
-		case q.room <- struct{}{}:
-		default:
-		}
-	}
+	q.signalRoom()
 	q.busy--
 	s.busy--
 	if len(s.waiting) > 0 && q.hasRoom(s) {
@@ -195,6 +209,15 @@ func (q *renewalQueue) vacate(s *renewalLane) (r renewal, ok bool) {
 		delete(q.crossShard, s.name)
 	}
 	return r, false
+}
+
+func (q *renewalQueue) signalRoom() {
+	if q.paused {
+		select {
+		case q.room <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // stalled reports whether a renewal has been running since the previous call.
@@ -212,8 +235,14 @@ func (q *renewalQueue) stalled() (found bool) {
 func (q *renewalQueue) pop(s *renewalLane) renewal {
 	q.busy++
 	s.busy++
-	r := renewal{id: s.waiting[0], lane: s, requests: q.requests[s.waiting[0]]}
+	id := s.waiting[0]
 	s.waiting = s.waiting[1:]
+	return q.begin(s, id)
+}
+
+// begin returns the renewal that serves the queued keepalives of a lease.
+func (q *renewalQueue) begin(s *renewalLane, id int64) renewal {
+	r := renewal{id: id, lane: s, requests: q.requests[id]}
 	delete(q.requests, r.id)
 	q.renewing[r.id] = q.round
 	return r

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
@@ -54,6 +55,13 @@ func startTwoShards(t *testing.T) (*twoShards, pb.Lease_LeaseKeepAliveClient) {
 	return s, keepAliveStream(t, r)
 }
 
+// singleRenewals returns a queue that uses no batches for shard 1.
+func singleRenewals(share *budget.KeepaliveStream) *renewalQueue {
+	q := newRenewalQueue(share)
+	q.shards[1] = &renewalLane{singleUntil: time.Now().Add(time.Hour)}
+	return q
+}
+
 func wantKeepAlive(t *testing.T, stream pb.Lease_LeaseKeepAliveClient, id int64) {
 	t.Helper()
 	got, err := stream.Recv()
@@ -83,15 +91,15 @@ func TestKeepAlivePassesADeadShard(t *testing.T) {
 			t.Fatalf("lease %d got more responses than it had keepalives", got.GetID())
 		}
 	}
-	if got, want := s.renewals.Load(), int64(maxKeepAliveWorkers+leases+1); got != want {
-		t.Errorf("%d renewals, want %d: the queued keepalives of a lease share one", got, want)
+	if got, want := s.renewals.Load(), int64(maxKeepAliveWorkers+leases+1); got > want {
+		t.Errorf("%d renewals, want at most %d: the queued keepalives of a lease share one", got, want)
 	}
 }
 
 // With auth enabled, a lease with a key on a dead shard stalls although its owning shard is healthy.
 func TestStalledLeaseOccupiesOneWorker(t *testing.T) {
 	const repeats = 2 * maxKeepAliveWorkers
-	q := newRenewalQueue(budget.NewKeepalives(4096).Stream(budget.Client{}))
+	q := singleRenewals(budget.NewKeepalives(4096).Stream(budget.Client{}))
 	stalled, _ := q.add(1, 1)
 	for range repeats {
 		if _, ok := q.add(1, 1); ok {
@@ -123,7 +131,7 @@ func TestKeepAliveReportsATimeoutOfOneShard(t *testing.T) {
 }
 
 func TestKeepAliveResumesAfterAFullQueue(t *testing.T) {
-	q := newRenewalQueue(budget.NewKeepalives(4096).Stream(budget.Client{}))
+	q := singleRenewals(budget.NewKeepalives(4096).Stream(budget.Client{}))
 	var started renewal
 	for id := int64(1); !q.full(); id++ {
 		if r, ok := q.add(1, id); ok {
@@ -144,7 +152,7 @@ func TestKeepAliveStreamsShareTheNodesWorkers(t *testing.T) {
 	node := budget.NewKeepalives(workers)
 	flood := make([]*renewalQueue, 200)
 	for i := range flood {
-		flood[i] = newRenewalQueue(node.Stream(budget.Client{Conn: "neighbour"}))
+		flood[i] = singleRenewals(node.Stream(budget.Client{Conn: "neighbour"}))
 	}
 	for id, read := int64(1), true; read; id++ {
 		read = false
@@ -162,7 +170,7 @@ func TestKeepAliveStreamsShareTheNodesWorkers(t *testing.T) {
 	if u := node.Usage(); busy > workers || u.Used > u.Limit+int64(len(flood)) || u.Heaviest[0].Client.Conn != "neighbour" {
 		t.Errorf("%d workers, usage %+v", busy, u)
 	}
-	victim := newRenewalQueue(node.Stream(budget.Client{Conn: "victim"}))
+	victim := singleRenewals(node.Stream(budget.Client{Conn: "victim"}))
 	for id := range int64(maxKeepAliveWorkers) {
 		if _, ok := victim.add(1, -1-id); !ok || victim.full() || !node.Pending(-1-id) {
 			t.Fatalf("the victim's keepalive %d did not start", id)
