@@ -7,11 +7,14 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Index maps spans to values, and finds the values whose spans overlap a given one. Single keys are looked up in a tree;
-// all other spans are scanned. Concurrent reads are safe while nobody changes the index. Copies share their unchanged
-// parts.
+// Index maps spans to values, and finds the values whose spans overlap a given one. Single keys are in a B-tree, and
+// all other spans in an interval tree. Concurrent reads are safe while nobody changes the index.
+// Copies share their unchanged parts.
 type Index[T any] struct {
-	points, ranges *btree.BTreeG[*Entry[T]]
+	points *btree.BTreeG[*Entry[T]]
+	ranges *interval[T]
+	// owner marks the nodes of ranges that no copy shares.
+	owner *owner
 	// last is the newest entry's seq.
 	last uint64
 }
@@ -24,40 +27,44 @@ type Entry[T any] struct {
 	seq uint64
 }
 
-// indexDegree is the degree of the trees. It is small so that copy-on-write stays cheap if the index is copied often.
+func (e *Entry[T]) before(o *Entry[T]) bool {
+	return cmp.Or(bytes.Compare(e.span.Start, o.span.Start), cmp.Compare(e.seq, o.seq)) < 0
+}
+
+// indexDegree is the degree of the B-tree. It is small so that copy-on-write stays cheap if the index is copied often.
 const indexDegree = 16
 
 // NewIndex returns an empty index.
 func NewIndex[T any]() *Index[T] {
-	tree := func() *btree.BTreeG[*Entry[T]] {
-		return btree.NewBTreeGOptions(func(a, b *Entry[T]) bool {
-			return cmp.Or(bytes.Compare(a.span.Start, b.span.Start), cmp.Compare(a.seq, b.seq)) < 0
-		}, btree.Options{Degree: indexDegree, NoLocks: true})
-	}
-	return &Index[T]{points: tree(), ranges: tree()}
+	points := btree.NewBTreeGOptions((*Entry[T]).before, btree.Options{Degree: indexDegree, NoLocks: true})
+	return &Index[T]{points: points, owner: new(owner)}
 }
 
 // Copy returns a copy. It counts as a change.
 func (x *Index[T]) Copy() *Index[T] {
-	return &Index[T]{points: x.points.Copy(), ranges: x.ranges.Copy(), last: x.last}
+	x.owner = new(owner)
+	return &Index[T]{points: x.points.Copy(), ranges: x.ranges, owner: new(owner), last: x.last}
 }
 
 // Add inserts v under a span, and returns the entry to pass to Remove. It shares the span's slices.
 func (x *Index[T]) Add(span Span, v T) *Entry[T] {
 	x.last++
 	e := &Entry[T]{span: span, value: v, seq: x.last}
-	x.of(e).Set(e)
+	if span.IsPoint() {
+		x.points.Set(e)
+	} else {
+		x.ranges = x.ranges.insert(x.owner, e)
+	}
 	return e
 }
 
 // Remove undoes Add.
-func (x *Index[T]) Remove(e *Entry[T]) { x.of(e).Delete(e) }
-
-func (x *Index[T]) of(e *Entry[T]) *btree.BTreeG[*Entry[T]] {
+func (x *Index[T]) Remove(e *Entry[T]) {
 	if e.span.IsPoint() {
-		return x.points
+		x.points.Delete(e)
+	} else {
+		x.ranges = x.ranges.remove(x.owner, e)
 	}
-	return x.ranges
 }
 
 // Find calls fn for each value whose span overlaps span, until fn returns true, and reports whether it did.
@@ -74,11 +81,5 @@ func (x *Index[T]) Find(span Span, fn func(T) bool) (found bool) {
 			return !found
 		})
 	}
-	if !found && x.ranges.Len() > 0 {
-		x.ranges.Scan(func(e *Entry[T]) bool {
-			found = e.span.Overlaps(span) && fn(e.value)
-			return !found
-		})
-	}
-	return found
+	return found || x.ranges.find(span, func(e *Entry[T]) bool { return e.span.Overlaps(span) && fn(e.value) })
 }

@@ -77,3 +77,25 @@ func TestIndex(t *testing.T) {
 		})
 	})
 }
+
+// A transaction looks up each of its ranges, so a lookup that visited all others would make it quadratic.
+func TestIndexVisitsFewRanges(t *testing.T) {
+	t.Parallel()
+	const ranges = 10_000
+	span := func(i int) Span { return Span{Start: fmt.Appendf(nil, "%05d/", i), End: fmt.Appendf(nil, "%05d0", i)} }
+	x := NewIndex[int]()
+	x.Add(Span{}, -1)
+	for i := range ranges {
+		x.Add(span(i), i)
+	}
+	for i := range ranges {
+		visited := 0
+		x.ranges.find(span(i), func(*Entry[int]) bool {
+			visited++
+			return false
+		})
+		if visited < 2 || visited > 50 {
+			t.Fatalf("the lookup of range %d visited %d", i, visited)
+		}
+	}
+}
