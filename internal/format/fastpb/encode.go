@@ -22,6 +22,8 @@ func Marshal(m proto.Message) ([]byte, bool) {
 		w.lock(m)
 	case *pb.TxnRequest:
 		w.txn(m)
+	case *pb.RequestOp:
+		w.op(m)
 	case *pb.PutRequest:
 		w.put(m)
 	case *pb.DeleteRangeRequest:

@@ -108,6 +108,17 @@ func TestEveryFieldMatchesTheGeneratedCodec(t *testing.T) {
 	}
 }
 
+func TestOperationMatchesTheGeneratedCodec(t *testing.T) {
+	for seed := range uint64(1000) {
+		g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+		m := g.fill(new(pb.RequestOp).ProtoReflect()).Interface()
+		want, _ := proto.Marshal(m)
+		if got, ok := Marshal(m); ok != (!g.unusual && len(want) <= maxBytes) || ok && !bytes.Equal(got, want) {
+			t.Fatalf("seed %d: Marshal(%v) = %x, %t; want %x", seed, m, got, ok, want)
+		}
+	}
+}
+
 func TestMarshalDeclinesNilAndOtherMessages(t *testing.T) {
 	for _, m := range []proto.Message{
 		(*pb.PutRequest)(nil), &pb.LeaseGrantRequest{}, &lockcmd.Command{Ops: []*lockcmd.Op{nil}},
