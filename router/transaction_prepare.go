@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -107,12 +108,19 @@ type prepareError struct {
 // Error returns the text of the Prepare's error.
 func (e prepareError) Error() string { return e.err.Error() }
 
+// locks returns the keys to lock shared and exclusively. A span that is compared and then written needs only the exclusive lock.
+func (p *participant) locks() (reads, writes keys.Set) {
+	writes = keys.NewSet(p.writes...)
+	return keys.NewSet(slices.DeleteFunc(slices.Clone(p.reads), writes.Covers)...), writes
+}
+
 // prepareOne prepares a participant. With alwaysWait, the Prepare waits even for older transactions, which cannot
 // deadlock if the attempt holds no other key locks.
 func (p *preparation) prepareOne(ctx context.Context, at *participant, alwaysWait bool) error {
+	reads, writes := at.locks()
 	step := &shard.Step{Patient: alwaysWait, Prepare: &commit.Prepare{
 		ID: p.id, Age: p.age, Open: p.lowWater, Primary: p.primary.ShardID(),
-		Reads: keys.NewSet(at.reads...), Writes: keys.NewSet(at.writes...), Leases: at.leases, End: p.end,
+		Reads: reads, Writes: writes, Leases: at.leases, End: p.end,
 	}}
 	result, err := p.sendStep(ctx, at.d, step, p.precondition(at.leases...))
 	switch {
