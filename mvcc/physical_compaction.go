@@ -23,7 +23,7 @@ type physicalCompactor struct {
 	// next is the position in history at which the next pass starts. Invariant: all earlier changes are fully physically compacted for the
 	// compaction revision in bound.
 	next stamp
-	// pass is the pass in progress, or nil. Invariant: the fields next and bound have not changed since it started.
+	// pass is the pass in progress, or nil. Invariant: it has the same bound, and its first part starts at next.
 	pass *compactionPass
 	// journalDone is the compaction revision up to which the journal is physically compacted.
 	journalDone int64
@@ -39,7 +39,7 @@ func (w *physicalCompactor) load(s physicallyCompacted) {
 	w.done.Store(s.rev)
 }
 
-// abandon discards the pass in progress, which has changed nothing yet.
+// abandon discards the pass in progress, whose uncommitted parts have changed nothing.
 func (w *physicalCompactor) abandon() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,8 +65,8 @@ func (s *Store) PhysicalCompactionDone(rev int64) bool { return s.compactor.done
 // View may read; if only those are left, it removes nothing and returns false.
 //
 // A step reads at most limit changes, plus the rest of a history entry, and the versions of at most
-// limit changes. Several steps make up a pass, whose last step commits all its deletions in
-// one unsynced batch. A pass keeps about limit keys in memory.
+// limit changes. Several steps make up a pass, whose last steps commit its deletions in
+// unsynced batches of about limit keys, one each. A pass keeps about limit keys in memory, or a quarter of the current keys if that is more.
 //
 // Versions at the compaction revision itself stay, superseded or not: a watch
 // from there sees every change of that revision.
@@ -103,34 +103,37 @@ func (s *Store) CompactPhysically(limit int) (done bool, err error) {
 	return w.done.Load() >= s.state.Load().compact, nil
 }
 
-// compactStepLocked advances the pass and commits it if it is complete. It discards a pass that fails. s.compactor.mu must be held.
+// compactStepLocked advances the pass, and commits a part if the pass is complete. It discards a pass that fails. s.compactor.mu must be held.
 func (s *Store) compactStepLocked(limit int) error {
 	p := s.compactor.pass
 	complete, err := p.step(limit)
-	if err == nil {
-		if !complete {
-			return nil
-		}
-		err = s.commitPassLocked(p)
+	if err == nil && complete {
+		err = s.commitPartLocked(p)
+	}
+	if err == nil && len(p.parts) > 0 {
+		return nil
 	}
 	s.compactor.pass = nil
-	return closeAfter(p.batch, err)
+	return closeAfter(p, err)
 }
 
-// commitPassLocked commits a pass together with its effect on the store's size. s.compactor.mu must be held.
-func (s *Store) commitPassLocked(p *compactionPass) error {
-	w := &s.compactor
-	out, next := physicallyCompacted{rev: w.done.Load(), removed: w.removed.Load() + p.removed}, p.next
-	if p.last {
+// commitPartLocked commits the first part of a pass together with its effect on the store's size. s.compactor.mu must be held.
+func (s *Store) commitPartLocked(p *compactionPass) (err error) {
+	w, part := &s.compactor, p.parts[0]
+	batch := part.erase.batch
+	defer func() { err = closeAfter(batch, err) }()
+	p.parts = p.parts[1:]
+	out, next := physicallyCompacted{rev: w.done.Load(), removed: w.removed.Load() + part.removed}, part.next
+	if p.last && len(p.parts) == 0 {
 		out.rev, next = p.bound, stamp{rev: p.bound}
 	}
-	if err := p.batch.Set(s.layout.meta(metaPhysicallyCompacted), out.encode(), nil); err != nil {
+	if err := batch.Set(s.layout.meta(metaPhysicallyCompacted), out.encode(), nil); err != nil {
 		return err
 	}
-	if err := p.batch.Commit(pebble.NoSync); err != nil {
+	if err := batch.Commit(pebble.NoSync); err != nil {
 		return err
 	}
-	s.counters.physicallyCompacted.Add(p.versions)
+	s.counters.physicallyCompacted.Add(part.versions)
 	w.load(out)
 	w.next = next
 	return nil

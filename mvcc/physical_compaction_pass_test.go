@@ -111,6 +111,10 @@ func TestPhysicalCompactionAgreesWithEarlierReleases(t *testing.T) {
 		defer got.close()
 		defer want.close()
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
+		for i := range r.IntN(3) * 40 { // more keys give a pass more parts
+			got.put(fmt.Sprint("a", i), "v")
+			want.put(fmt.Sprint("a", i), "v")
+		}
 		for range 100 {
 			switch n := r.IntN(24); {
 			case n < 4:
@@ -155,8 +159,9 @@ func TestPhysicalCompactionStepsAreBoundedWithinAKey(t *testing.T) {
 			e.must(err)
 			visited := e.s.Stats().PhysicallyCompacted
 			if p := e.s.compactor.pass; p != nil {
-				if visited += p.versions; p.batch.Count() > 2 {
-					t.Fatalf("a pass over one key has %d deletions", p.batch.Count())
+				visited += p.parts[0].versions
+				if deletions := p.parts[0].erase.batch.Count(); deletions > 2 {
+					t.Fatalf("a pass over one key has %d deletions", deletions)
 				}
 			}
 			if visited-before > int64(c.perStep) {
@@ -180,6 +185,34 @@ func TestPhysicalCompactionIgnoresUnchangedKeys(t *testing.T) {
 	e.must(e.compact(e.put("500", "w")))
 	if done, err := e.s.CompactPhysically(3); !done || err != nil || e.s.Stats().PhysicallyCompacted != 1 {
 		t.Errorf("one step removed %d versions: %v, %v", e.s.Stats().PhysicallyCompacted, done, err)
+	}
+}
+
+// Each pass reads most of the store's blocks if its keys are scattered.
+func TestPhysicalCompactionTakesFewPassesAtAnySize(t *testing.T) {
+	const limit = 20
+	for _, n := range []int{200, 2000} {
+		e := memEnv(t)
+		for i := range 2 * n {
+			e.put(fmt.Sprint(i%n), "v")
+		}
+		e.must(e.compact(e.s.Rev()))
+		passes := make(map[*compactionPass]bool)
+		for done := false; !done; {
+			before := e.s.Stats().PhysicallyCompacted
+			var err error
+			done, err = e.s.CompactPhysically(limit)
+			e.must(err)
+			if removed := e.s.Stats().PhysicallyCompacted - before; removed > limit {
+				t.Fatalf("one step committed %d deletions", removed)
+			}
+			if p := e.s.compactor.pass; p != nil {
+				passes[p] = true
+			}
+		}
+		if removed := e.s.Stats().PhysicallyCompacted; len(passes) > 2*passShare || removed != int64(n) {
+			t.Errorf("%d keys: %d passes removed %d versions", n, len(passes), removed)
+		}
 	}
 }
 

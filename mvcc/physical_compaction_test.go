@@ -48,8 +48,8 @@ func TestPhysicalCompactionSkipsDeletedVersionsCheaply(t *testing.T) {
 				}
 			}
 			r := newCompactionPass(e.s, e.s.compactor.next, e.s.compactor.bound)
-			defer r.batch.Close()
-			if err := r.collect(4 * keys); err != nil {
+			defer r.Close()
+			if err := r.collect(r.parts[0], 4*keys); err != nil {
 				t.Fatal(err)
 			}
 			slices.SortFunc(r.keys, func(a, b changedKey) int { return cmp.Compare(a.key, b.key) })
@@ -59,8 +59,8 @@ func TestPhysicalCompactionSkipsDeletedVersionsCheaply(t *testing.T) {
 			}
 			defer iter.Close()
 			err = r.visit(iter, 4*keys)
-			if steps := iter.Stats().InternalStats.PointCount; err != nil || steps > 2*changesPerKey || r.versions != 4*keys {
-				t.Errorf("removed %d versions in %d steps: %v", r.versions, steps, err)
+			if steps := iter.Stats().InternalStats.PointCount; err != nil || steps > 2*changesPerKey || r.parts[0].versions != 4*keys {
+				t.Errorf("removed %d versions in %d steps: %v", r.parts[0].versions, steps, err)
 			}
 		})
 	}
