@@ -5,6 +5,7 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
@@ -28,6 +29,31 @@ func (v *View) RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes i
 		}
 		return v.reopen(rev)
 	})
+}
+
+// EachWithoutValue calls fn in key order for the keys in span, with the length of each value, until fn fails. It reads no
+// current value from Pebble. kv is valid during the call.
+func (v *View) EachWithoutValue(ctx context.Context, span keys.Span, fn func(kv *mvccpb.KeyValue, valueBytes int) error) error {
+	const chunkBytes = 1 << 20
+	c := chunker{v: v, req: &pb.RangeRequest{KeysOnly: true}, rest: span, maxBytes: chunkBytes, maxKeys: maxChunkKeys}
+	c.rev, c.past = v.at(c.req)
+	var kv mvccpb.KeyValue
+	for {
+		items, more, err := c.items(ctx)
+		if err := v.checkReplaced(err); err != nil {
+			return err
+		}
+		for _, it := range items {
+			it.fill(&kv)
+			if err := fn(&kv, int(it.size)); err != nil {
+				return err
+			}
+		}
+		if !more {
+			return nil
+		}
+		c.rest.Start = keys.Next(kv.Key)
+	}
 }
 
 // chunks calls emit with each chunk of the response, the revision being read, and whether the chunk is the last.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
@@ -150,6 +151,15 @@ func (v *remoteView) RangeChunks(ctx context.Context, req *pb.RangeRequest, maxB
 			rest.Limit = req.Limit - sent
 		}
 	}
+}
+
+// EachWithoutValue is mvcc.View's. The values cross the network all the same.
+func (v *remoteView) EachWithoutValue(ctx context.Context, span keys.Span, fn func(kv *mvccpb.KeyValue, valueBytes int) error) error {
+	return eachKey(ctx, v, span, func(kv *mvccpb.KeyValue) error {
+		valueBytes := len(kv.Value)
+		kv.Value = nil
+		return fn(kv, valueBytes)
+	})
 }
 
 // nextChunks fetches one or more chunks from the start of req's range. Only the final chunk of the range can be empty.

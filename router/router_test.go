@@ -729,8 +729,9 @@ func TestBackup(t *testing.T) {
 			}
 		}
 		var out bytes.Buffer
-		if err := s.WriteSnapshot(ctx, &out, nil); err != nil {
-			t.Fatal(err)
+		var size announcedSize
+		if err := s.WriteSnapshot(ctx, &out, &size); err != nil || int(size) != out.Len() {
+			t.Fatalf("announced %d bytes and wrote %d: %v", size, out.Len(), err)
 		}
 		b := readBackup(t, out.Bytes())
 		if b.version != system.Version {
@@ -812,4 +813,14 @@ func readBackup(t *testing.T, backup []byte) backupContent {
 			t.Fatalf("record %q", letter)
 		}
 	}
+}
+
+// announcedSize is a backup.Sizer.
+type announcedSize int64
+
+func (*announcedSize) Measuring(int64) error { return nil }
+
+func (a *announcedSize) Announce(size int64) error {
+	*a = announcedSize(size)
+	return nil
 }

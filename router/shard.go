@@ -5,6 +5,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -110,6 +111,7 @@ type shardView interface {
 	OnlyLeasedValues(prefix []byte)
 	Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error)
 	RangeChunks(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
+	EachWithoutValue(ctx context.Context, span keys.Span, fn func(kv *mvccpb.KeyValue, valueBytes int) error) error
 	RangeStream(ctx context.Context, req *pb.RangeRequest, maxBytes int, emit func(*pb.RangeResponse) error) error
 	Close()
 }

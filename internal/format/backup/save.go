@@ -45,11 +45,11 @@ type Sizer interface {
 }
 
 // Stream calls write to write a backup to w. Unless sizer is nil, write is called twice, first to compute the size,
-// and must produce the same bytes.
+// and must produce the same number of bytes.
 func Stream(w io.Writer, sizer Sizer, write func(io.Writer) error) error {
 	if sizer != nil {
 		size := &counter{report: sizer.Measuring}
-		if err := write(size); err != nil {
+		if err := write(measurer{size}); err != nil {
 			return err
 		}
 		if err := sizer.Announce(size.bytes); err != nil {
@@ -58,6 +58,9 @@ func Stream(w io.Writer, sizer Sizer, write func(io.Writer) error) error {
 	}
 	return write(w)
 }
+
+// measurer is the destination of a backup that is only being measured.
+type measurer struct{ *counter }
 
 // counter counts what is written.
 type counter struct {

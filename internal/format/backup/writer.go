@@ -8,10 +8,12 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/quota"
@@ -84,6 +86,23 @@ func (b *Writer) Users(s *pb.AuthStatusResponse, roles []*authpb.Role, users []*
 // Key writes a key. Keys come in rising order.
 func (b *Writer) Key(kv *mvccpb.KeyValue) { b.message(letterKey, kv) }
 
+// Measures reports whether the backup is only being measured, in the first pass of Stream. MeasureKey can then replace Key.
+func (b *Writer) Measures() bool {
+	_, ok := b.to.(measurer)
+	return ok
+}
+
+// MeasureKey writes as many meaningless bytes as Key would write for kv with a value of the given length. kv has no value.
+func (b *Writer) MeasureKey(kv *mvccpb.KeyValue, valueBytes int) {
+	const valueField = 5
+	size := proto.Size(kv)
+	if valueBytes > 0 {
+		size += protowire.SizeTag(valueField) + protowire.SizeBytes(valueBytes)
+	}
+	b.buf = slices.Grow(b.buf[:0], size)
+	b.record(letterKey, b.buf[:size])
+}
+
 // Err returns the first error so far.
 func (b *Writer) Err() error { return b.err }
 
@@ -113,7 +132,6 @@ func (b *Writer) message(letter byte, m proto.Message) {
 }
 
 func (b *Writer) record(letter byte, body []byte) {
-	b.bytes([]byte{letter})
-	b.bytes(binary.AppendUvarint(nil, uint64(len(body))))
+	b.bytes(binary.AppendUvarint(append(b.out.AvailableBuffer(), letter), uint64(len(body))))
 	b.bytes(body)
 }
