@@ -9,7 +9,8 @@ import (
 
 // run reads events from c.from to c.to, until the batch is full or the work limit is reached. It scans the journal
 // first, using at most half of each limit. It then reads the ordinary records of the revisions that this scan covered.
-func (c *catchUp) run(j *journal) error {
+func (c *catchUp) run(st *state) error {
+	c.current.cur = st.cur
 	work, room := c.s.scanLimits.step, maxCatchUpBytes
 	if c.quick {
 		work = c.s.scanLimits.quick
@@ -18,7 +19,7 @@ func (c *catchUp) run(j *journal) error {
 		room = maxSmallBytes / 2
 	}
 	scan := journalScan{span: c.w.span, from: c.from, to: c.to, maxWork: work * journalPerRecord / 2}
-	err := j.scan(&scan, func(change *journalChange) bool {
+	err := st.journal.scan(&scan, func(change *journalChange) bool {
 		v := change.version()
 		l := lookup{key: bytes.Clone(v.key), at: v.stamp()}
 		// buildEvent fails only if its callback does, and this one cannot.

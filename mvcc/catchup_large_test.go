@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 
@@ -24,7 +25,7 @@ func deleteMany(t *testing.T, e *env, n int, value string) int64 {
 	return e.s.Rev()
 }
 
-// A step holds a slot of the history budget, and no limit ends it within a revision.
+// No limit ends a step within a revision.
 func TestClosingAGroupEndsItsReadWithinARevision(t *testing.T) {
 	e := memEnv(t)
 	rev, g := deleteMany(t, e, 1000, "value"), e.s.NewGroup()
@@ -34,8 +35,37 @@ func TestClosingAGroupEndsItsReadWithinARevision(t *testing.T) {
 		t.Fatal("the read did not enter the revision")
 	}
 	g.Close()
-	if err := c.run(e.s.state.Load().journal); err != nil || len(c.events) > 0 {
+	if err := c.run(e.s.state.Load()); err != nil || len(c.events) > 0 {
 		t.Errorf("read %d events after the close: %v", len(c.events), err)
+	}
+}
+
+func TestAStepYieldsWithinARevisionAndDeliversItWhole(t *testing.T) {
+	const keys, valueBytes = 500, 10 << 10
+	e := memEnv(t)
+	rev, g := deleteMany(t, e, keys, strings.Repeat("v", valueBytes)), e.s.NewGroup()
+	defer g.Close()
+	read, closed := 0, true
+	pacer := &manualPacer{limit: math.MaxInt, yield: func(bytes int) bool {
+		if bytes-read > 2*maxCatchUpBytes {
+			t.Errorf("read %d bytes without yielding", bytes-read)
+		}
+		read = bytes
+		e.put("other", "v") // which needs the store's locks
+		return !closed
+	}}
+	g.Pace(pacer, nil)
+	g.Add(1, WatchOptions{Key: []byte("p/"), End: []byte("p0"), Start: rev, PrevKV: true})
+	if _, ok, err := g.Poll(); ok || err != nil {
+		t.Fatalf("a quick read returned %v, %v", ok, err)
+	}
+	if bytes, ok := pacer.steps[0](false); bytes != 0 || ok {
+		t.Fatalf("a step of a closed pacer queued %d bytes: %v", bytes, ok)
+	}
+	read, closed = 0, false
+	pacer.step()
+	if b, _, err := g.Poll(); err != nil || len(b.Events) != keys || read < keys*valueBytes-2*maxCatchUpBytes {
+		t.Errorf("%d events, with the last yield after %d bytes: %v", len(b.Events), read, err)
 	}
 }
 

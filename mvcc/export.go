@@ -132,7 +132,6 @@ func (e *Export) stepRecords(end int64, emit func(*version) error) (err error) {
 		return fmt.Errorf("read versions: %w", err)
 	}
 	defer func() { err = closeAfter(versions, err) }()
-	c := catchUp{s: e.v.s, versions: versions}
 	rev, byKey := int64(0), e.byKey
 	for n := 0; h.next(); n++ {
 		if h.at.rev != rev {
@@ -142,7 +141,8 @@ func (e *Export) stepRecords(end int64, emit func(*version) error) (err error) {
 			}
 			rev, byKey = h.at.rev, e.byKey
 		}
-		v, err := c.version(h.key, h.at)
+		r.buf = r.layout.appendVersion(r.buf[:0], h.key, h.at.rev, h.at.sub)
+		v, err := soughtVersion(versions, versions.SeekPrefixGE(r.buf), h.key, r.buf)
 		if err != nil {
 			return fmt.Errorf("read %q at %d: %w", h.key, rev, err)
 		}

@@ -16,12 +16,15 @@ type manualPacer struct {
 	limit, bytes, memory, untaken int
 	steps                         []func(bool) (int, bool)
 	small                         bool
+	// yield, unless nil, replaces Yield.
+	yield func(bytes int) bool
 }
 
 func (p *manualPacer) Admit(bytes int) bool                 { return p.bytes+bytes <= p.limit }
 func (p *manualPacer) Charge(bytes, memory int)             { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
 func (p *manualPacer) Schedule(step func(bool) (int, bool)) { p.steps = append(p.steps, step) }
 func (p *manualPacer) Roomy() bool                          { return !p.small }
+func (p *manualPacer) Yield(bytes int) bool                 { return p.yield == nil || p.yield(bytes) }
 func (p *manualPacer) Recheck()                             {}
 func (p *manualPacer) Taken()                               { p.untaken-- }
 

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -36,6 +37,14 @@ func versionOfKey(iter *pebble.Iterator, key, sought []byte) (version, error) {
 		return missing(key), nil
 	}
 	return readVersion(iter, key, stampDesc(k[n:]))
+}
+
+// soughtVersion reads a record that must exist, after a seek to its storage key has returned valid.
+func soughtVersion(iter *pebble.Iterator, valid bool, key, sought []byte) (version, error) {
+	if !valid || !bytes.Equal(iter.Key(), sought) {
+		return version{}, cmp.Or(iter.Error(), ErrCorrupt)
+	}
+	return readVersion(iter, key, stampDesc(sought[len(sought)-stampLen:]))
 }
 
 // missing returns the tombstone that stands for a key without a version.

@@ -27,6 +27,8 @@ const (
 type Node struct {
 	// events has the bytes of large batches and messages, history the running steps, and watchers the watchers.
 	events, history, watchers *budget.Budget
+	// large has the steps that are reading a revision above largeBytes, whether they run or wait.
+	large *budget.Budget
 	// queued is the memory of queued events, and maxQueued its limit. A budget's mutex would slow down apply.
 	queued    atomic.Int64
 	maxQueued int64
@@ -48,6 +50,7 @@ func NewNode(set *budget.Set) *Node {
 	n := &Node{
 		events: set.Events, maxQueued: set.Limits.Events / 2,
 		history:  set.Add(budget.Config{Name: "history", Limit: set.Limits.CPU, Queue: math.MaxInt}),
+		large:    set.Add(budget.Config{Name: "large_revisions", Limit: set.Limits.CPU, Queue: math.MaxInt}),
 		watchers: set.Add(budget.Config{Name: "watchers", Limit: set.Limits.Watchers}),
 		streams:  make(map[*Stream]struct{}), accounts: make(map[budget.Client]*atomic.Int64),
 	}

@@ -11,6 +11,8 @@ const (
 	batchBytes = 1 << 20
 	// stepBytes is what a step takes from the events budget before its result is known.
 	stepBytes = copies * 2 * batchBytes
+	// largeBytes is the size above which only a few steps may read on at once. Steps that yield would otherwise all grow together.
+	largeBytes = 8 << 20
 )
 
 // Schedule runs a step after the stream's earlier ones, when it is the client's turn. See mvcc.Pacer.
@@ -21,6 +23,33 @@ func (s *Stream) Schedule(step func(small bool) (bytes int, ok bool)) {
 	if !s.running {
 		s.running = s.life.Go(s.runSteps)
 	}
+}
+
+// Yield gives the running step's turn to the waiting steps, and waits for the next one. It returns false if the stream has ended.
+func (s *Stream) Yield(bytes int) bool {
+	s.turn.Release()
+	if bytes > largeBytes && !s.isLarge {
+		large, err := s.node.large.Acquire(s.life.Context(), 1)
+		if err != nil {
+			return false
+		}
+		s.large, s.isLarge = large, true
+	}
+	return s.takeTurn()
+}
+
+// takeTurn waits for the history budget. It returns false if the stream has ended.
+func (s *Stream) takeTurn() bool {
+	var err error
+	s.turn, err = s.node.history.Acquire(s.life.Context(), 1)
+	return err == nil
+}
+
+// endTurn releases the grants of a step that has returned.
+func (s *Stream) endTurn() {
+	s.turn.Release()
+	s.large.Release()
+	s.isLarge = false
 }
 
 // Recheck retries the step that waits for memory, if there is one, as a small step.
@@ -66,17 +95,13 @@ func (s *Stream) nextStep() (step func(bool) (int, bool)) {
 func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (bytes int, reserved bool) {
 	var wait memoryWait
 	defer wait.abandon()
-	for {
-		turn, err := s.node.history.Acquire(s.life.Context(), 1)
-		if err != nil {
-			return 0, false
-		}
+	for s.takeTurn() {
 		if !reserved && !s.feed && s.Admit(batchBytes) {
 			*grant, reserved = s.node.events.TryAcquire(s.life.Context(), stepBytes)
 		}
 		bytes, ok := step(!reserved && !s.feed)
-		turn.Release()
-		if ok {
+		s.endTurn()
+		if ok || s.life.Context().Err() != nil {
 			return bytes, reserved
 		}
 		if wait.granted == nil {
@@ -90,6 +115,7 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 			}
 		}
 	}
+	return 0, false
 }
 
 // memoryWait is a step's request to the events budget. granted is closed after the grant, or after a cancellation.

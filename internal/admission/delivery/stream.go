@@ -53,6 +53,10 @@ type Stream struct {
 	// retained is the number of watchers that Retain has acquired, in grants.
 	retained int64
 	grants   []budget.Grant
+	// turn and large are the running step's grants of the budgets history and large. isLarge is set while it has the second.
+	// Only the goroutine of the steps uses them.
+	turn, large budget.Grant
+	isLarge     bool
 
 	// mu protects the fields below.
 	mu sync.Mutex

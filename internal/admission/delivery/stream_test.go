@@ -60,6 +60,42 @@ func TestStepsAreBoundedAndEndWithTheirStream(t *testing.T) {
 	})
 }
 
+func TestLargeRevisionsDelayOnlyEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slices, slice = 100, time.Second
+		n := NewNode(budget.NewSet(budget.Limits{CPU: 1}))
+		var large, finished atomic.Int64
+		for i := range 3 {
+			s := open(t, n, fmt.Sprint("replay", i), nil)
+			s.Schedule(func(bool) (int, bool) {
+				for read := 1; read <= slices && s.Yield(read*batchBytes); read++ {
+					if read == largeBytes/batchBytes+1 && large.Add(1) > 1 {
+						t.Error("two steps read a large revision at once")
+					}
+					time.Sleep(slice)
+				}
+				large.Add(-1)
+				finished.Add(1)
+				return 0, true
+			})
+		}
+		time.Sleep(slices / 2 * slice)
+		began, stepped := time.Now(), make(chan struct{})
+		open(t, n, "reader", nil).Schedule(func(bool) (int, bool) {
+			close(stepped)
+			return 0, true
+		})
+		<-stepped
+		if waited := time.Since(began); waited > slice {
+			t.Errorf("a small step waited for %v", waited)
+		}
+		time.Sleep(3 * slices * slice)
+		if used := n.history.Usage().Used + n.large.Usage().Used; finished.Load() != 3 || used != 0 {
+			t.Errorf("%d steps finished, and %d grants are left", finished.Load(), used)
+		}
+	})
+}
+
 // slowConn writes rate bytes between two checks.
 type slowConn struct {
 	rate, written int64
