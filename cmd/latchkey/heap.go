@@ -75,18 +75,12 @@ func readHeap() heapReading {
 // percent returns by how much a heap may grow of which so many bytes live, in hundredths
 // of them. Steps keep it from changing each time.
 func percent(live, scanned uint64) int {
-	const step = 25
-	p := mostPercent
-	if live > 0 {
-		p = int(min(mostPercent, max(room*100/live, min(defaultPercent, 2*scanned*100/live))))
+	const step, fineStep = 25, 5
+	if live <= room {
+		return int(min(mostPercent, room*100/max(live, 1))) / step * step
 	}
-	p -= p % step
-	if live > room {
-		// The part with pointers gets the same allowance as a small heap.
-		const fineStep = 5
-		p = min(max(p, step), int(mostPercent*scanned/live)/fineStep*fineStep)
-	}
-	return max(p, leastPercent)
+	// The part with pointers gets the same allowance as a small heap. It also stands for the objects that it points to.
+	return max(int(min(defaultPercent, mostPercent*scanned/live))/fineStep*fineStep, leastPercent)
 }
 
 // heapShare is the part of a container's memory that the Go runtime may use. The rest is for

@@ -27,7 +27,7 @@ func TestPercent(t *testing.T) {
 		live, scanned uint64
 		want          int
 	}{
-		{32 << 20, 0, 200}, {128 << 20, 4 << 20, 10}, {128 << 20, 16 << 20, 50}, {1 << 30, 0, 10}, {1 << 30, 256 << 20, 50}, {1 << 30, 1 << 30, 100},
+		{32 << 20, 0, 200}, {128 << 20, 4 << 20, 10}, {128 << 20, 16 << 20, 50}, {1 << 30, 0, 10}, {1 << 30, 128 << 20, 50}, {1 << 30, 256 << 20, 100}, {1 << 30, 1 << 30, 100},
 	} {
 		if got := percent(tc.live, tc.scanned); got != tc.want {
 			t.Errorf("percent(%d, %d) = %d, want %d", tc.live, tc.scanned, got, tc.want)
