@@ -1,4 +1,4 @@
-// Package fuzztest holds the checks that the fuzz targets of parsers share.
+// Package fuzztest holds the checks that the tests and fuzz targets of parsers share.
 package fuzztest
 
 import (
@@ -23,6 +23,13 @@ func BoundAllocation(t *testing.T, inputBytes int) {
 			t.Errorf("parsing %d bytes allocated %d bytes", inputBytes, n)
 		}
 	})
+}
+
+// Allocated returns how many bytes the process allocates while run runs.
+func Allocated(run func()) int {
+	before := allocated()
+	run()
+	return int(allocated() - before)
 }
 
 func allocated() uint64 {

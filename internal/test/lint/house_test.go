@@ -247,6 +247,8 @@ func statusErrors(s *source) []string {
 var forOperators = map[string]string{
 	"api/callmux": "ErrMalformed ErrLimit", // read by the client of a lock stream
 
+	"internal/base/bounded": "ErrTooLarge",
+
 	"placement/control": "*",
 	"system/planner":    "ErrUnsafe",
 	"node/bootstrap":    "ErrRefused",

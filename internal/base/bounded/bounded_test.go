@@ -1,0 +1,46 @@
+package bounded
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/latchkey-db/latchkey/internal/test/fuzztest"
+)
+
+func TestFilesAboveTheLimitAreRefusedUnread(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	if _, err := ReadFile(path, Settings); !errors.Is(err, fs.ErrNotExist) || CheckFiles(Settings, path, "") != nil {
+		t.Errorf("a missing file: %v", err)
+	}
+	if err := os.WriteFile(path, make([]byte, Settings), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if content, err := ReadFile(path, Settings); len(content) != Settings || err != nil || CheckFiles(Settings, path) != nil {
+		t.Errorf("at the limit: %d bytes, %v", len(content), err)
+	}
+	if err := os.Truncate(path, Settings+1); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	used := fuzztest.Allocated(func() { _, err = ReadFile(path, Settings) })
+	if !errors.Is(err, ErrTooLarge) || used > Settings/2 || !errors.Is(CheckFiles(Settings, path), ErrTooLarge) {
+		t.Errorf("above the limit: %v after %d bytes of allocations", err, used)
+	}
+}
+
+func TestExcerpt(t *testing.T) {
+	if whole := strings.Repeat("x", excerptBytes); Excerpt(whole) != whole {
+		t.Errorf("shortened %d bytes", len(whole))
+	}
+	for _, pad := range []string{"", "x", "xx"} {
+		got := Excerpt("start" + pad + strings.Repeat("€", 1000) + pad + "end")
+		if len(got) > excerptBytes+30 || !utf8.ValidString(got) || !strings.HasPrefix(got, "start") || !strings.HasSuffix(got, "end") {
+			t.Errorf("got %q", got)
+		}
+	}
+}

@@ -1,0 +1,14 @@
+//go:build unix
+
+package bounded
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestEndlessFileIsRefused(t *testing.T) {
+	if _, err := ReadFile("/dev/zero", Settings); !errors.Is(err, ErrTooLarge) || !errors.Is(CheckFiles(Settings, "/dev/zero"), ErrTooLarge) {
+		t.Errorf("got %v", err)
+	}
+}
