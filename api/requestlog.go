@@ -15,8 +15,8 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/apierr"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/keyspace"
-	"github.com/latchkey-db/latchkey/lock"
 )
 
 // slowPerSecond limits the records of slow requests, because under overload every request is slow.
@@ -53,7 +53,7 @@ func (l *requestLog) audit(ctx context.Context, action, target string, details [
 	began := time.Now()
 	err := change()
 	attrs := append([]slog.Attr{
-		slog.String("action", action), slog.String("user", user), slog.String("remote", remoteOf(ctx)), slog.String("target", clip(target)),
+		slog.String("action", action), slog.String("user", user), slog.String("remote", remoteOf(ctx)), slog.String("target", bounded.Message(target)),
 	}, details...)
 	l.log.LogAttrs(ctx, slog.LevelInfo, "audit", append(attrs, slog.Duration("duration", time.Since(began)), resultOf(err))...)
 	return err
@@ -68,7 +68,7 @@ func (l *requestLog) logSlow(ctx context.Context, req any, method string, took t
 	cancel() // looking up the user must not delay the response further
 	attrs := []slog.Attr{
 		slog.String("method", method), slog.String("user", l.user(noWait)), slog.String("remote", remoteOf(ctx)),
-		slog.String("key", clip(keyOf(req))), slog.Duration("duration", took), resultOf(err),
+		slog.String("key", bounded.Message(keyOf(req))), slog.Duration("duration", took), resultOf(err),
 	}
 	if n := l.omitted.Swap(0); n > 0 {
 		attrs = append(attrs, slog.Int64("omitted", n))
@@ -86,17 +86,9 @@ func (l *requestLog) user(ctx context.Context) string {
 
 func resultOf(err error) slog.Attr {
 	if err != nil {
-		return slog.String("result", clip(apierr.Text(err)))
+		return slog.String("result", bounded.Message(apierr.Text(err)))
 	}
 	return slog.String("result", "ok")
-}
-
-// clip bounds text from a request that may not have been validated.
-func clip(s string) string {
-	if len(s) > lock.MaxMetadata {
-		return strings.ToValidUTF8(s[:lock.MaxMetadata], "") + "..."
-	}
-	return s
 }
 
 // mayBlock reports whether a request waits for other clients, so that its duration says nothing about the server.
@@ -129,7 +121,7 @@ func keyOf(req any) string {
 // Passwords and values are never part of the description.
 func audited(req any) (target string, details []slog.Attr, ok bool) {
 	with := func(attrs ...slog.Attr) []slog.Attr { return attrs }
-	str := func(name, value string) slog.Attr { return slog.String(name, clip(value)) }
+	str := func(name, value string) slog.Attr { return slog.String(name, bounded.Message(value)) }
 	member := func(id uint64) string { return fmt.Sprintf("%x", id) }
 	switch r := req.(type) {
 	case *latchkeyv1.ForceReleaseRequest:

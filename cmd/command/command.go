@@ -117,9 +117,9 @@ func Run(ctx context.Context, args []string, s Streams) int {
 		return 0
 	}
 	if text := err.Error(); text != "" {
-		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.URLs(text))) // there is nowhere else to report to
-		for _, line := range diagnose(cmd.Context(), err) {                                //nolint:contextcheck // derived from ctx
-			_, _ = fmt.Fprintf(s.Err, "  %s\n", escape(redact.URLs(line)))
+		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.Message(text))) // there is nowhere else to report to
+		for _, line := range diagnose(cmd.Context(), err) {                                   //nolint:contextcheck // derived from ctx
+			_, _ = fmt.Fprintf(s.Err, "  %s\n", escape(redact.Message(line)))
 		}
 	}
 	var exit *exitError

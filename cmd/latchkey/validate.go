@@ -17,7 +17,7 @@ func validate(c *config.Config, stdout, stderr io.Writer) (code int) {
 	count := make(map[node.Severity]int)
 	for _, f := range node.Validate(c) {
 		count[f.Severity]++
-		_, _ = fmt.Fprintf(stdout, "%s: %s\n", f.Severity, redact.URLs(f.Err.Error()))
+		_, _ = fmt.Fprintf(stdout, "%s: %s\n", f.Severity, redact.Message(f.Err.Error()))
 		if f.Severity == node.SeverityError {
 			code = cmp.Or(code, exitCode(f.Err))
 		}

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 // Mask replaces a secret.
@@ -42,10 +44,13 @@ func Setting(value string) string {
 	return strings.Join(parts, "://")
 }
 
-// Attr is a slog.HandlerOptions.ReplaceAttr that applies URLs to texts, lists of texts and errors.
+// Message prepares a text for a log or a terminal: it applies URLs, and then shortens a text that repeats a large input.
+func Message(text string) string { return bounded.Message(URLs(text)) }
+
+// Attr is a slog.HandlerOptions.ReplaceAttr that applies Message to texts, lists of texts and errors. It leaves a stack trace whole.
 func Attr(_ []string, a slog.Attr) slog.Attr {
-	if a.Value.Kind() == slog.KindString {
-		return slog.String(a.Key, URLs(a.Value.String()))
+	if a.Value.Kind() == slog.KindString && a.Key != "stack" {
+		return slog.String(a.Key, Message(a.Value.String()))
 	}
 	if a.Value.Kind() != slog.KindAny {
 		return a
@@ -54,12 +59,12 @@ func Attr(_ []string, a slog.Attr) slog.Attr {
 	case []string:
 		masked := make([]string, len(v))
 		for i, text := range v {
-			masked[i] = URLs(text)
+			masked[i] = Message(text)
 		}
 		return slog.Any(a.Key, masked)
 	case error, fmt.Stringer:
 		text := fmt.Sprint(v)
-		if masked := URLs(text); masked != text {
+		if masked := Message(text); masked != text {
 			return slog.String(a.Key, masked)
 		}
 	}
