@@ -71,10 +71,14 @@ func (p *parser) besideFile(env map[string]string) (ignored []string) {
 // document, and the last of repeated keys.
 func (p *parser) checkNothingDropped(file []byte) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(file))
+	var e extent // unlike checkExtent, this sees repeated keys and later documents
 	for later := false; ; later = true {
 		var document yaml.MapSlice
 		if more := decoder.Decode(&document) == nil; !more {
 			return nil
+		}
+		if err := e.add(document, 0); err != nil {
+			return err
 		}
 		if key := p.dropped("", document, later); key != "" {
 			return fmt.Errorf("%s appears more than once, or after a --- line; set it once, in the first document", key)
@@ -86,8 +90,11 @@ func (p *parser) checkNothingDropped(file []byte) error {
 func (p *parser) dropped(section string, items yaml.MapSlice, later bool) string {
 	seen := make(map[string]string)
 	for _, item := range items {
-		key, value := section+fmt.Sprint(item.Key), fmt.Sprint(item.Value)
+		key, value := section+fmt.Sprint(item.Key), ""
 		critical := slices.ContainsFunc(p.options, func(o *option) bool { return o.critical && strings.HasPrefix(asKey(o)+".", key+".") })
+		if critical {
+			value = fmt.Sprint(item.Value)
+		}
 		if before, repeated := seen[key]; critical && (later || repeated && before != value) {
 			return key
 		}

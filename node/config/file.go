@@ -6,16 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // file applies the settings of a configuration file. It fails only if the whole file is unusable.
 func (p *parser) file(path string) error {
-	b, err := os.ReadFile(path)
+	b, err := bounded.ReadFile(path, bounded.Settings)
 	if err != nil {
 		return fmt.Errorf("read configuration file: %w", err)
 	}
@@ -39,6 +41,9 @@ func (p *parser) file(path string) error {
 // decodeFile returns the top level of a YAML or JSON document. Numbers keep
 // their digits, as json.Number.
 func decodeFile(b []byte) (map[string]any, error) {
+	if err := checkExtent(b); err != nil {
+		return nil, err
+	}
 	j, err := yaml.YAMLToJSON(b)
 	if err != nil {
 		return nil, err
@@ -58,9 +63,9 @@ func decodeFile(b []byte) (map[string]any, error) {
 	return nil, errors.New("the document is not a map of settings")
 }
 
-// oneLine returns err with its text in one line.
+// oneLine returns err with its text in one short line.
 func oneLine(err error) error {
-	return errors.New(strings.Join(strings.Fields(err.Error()), " "))
+	return errors.New(bounded.Excerpt(redact.URLs(strings.Join(strings.Fields(err.Error()), " "))))
 }
 
 // fileSettings applies the settings of one level of the file, whose keys begin with prefix.

@@ -68,8 +68,11 @@ func (p *parser) nearest(name string, called func(*option) string) string {
 }
 
 // editDistance returns the edit distance from a to b: the number of insertions, deletions, replacements and transpositions of
-// adjacent characters.
+// adjacent characters. If a is more than twice as long as b, it returns a lower bound, which no caller takes for a match.
 func editDistance(a, b string) int {
+	if len(a) > 2*len(b) {
+		return len(a) - len(b)
+	}
 	// rows hold the distances of a's beginnings, the last two and the current, to b's.
 	rows := [3][]int{make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)}
 	for j := range rows[1] {

@@ -28,8 +28,8 @@ type UsageError struct {
 	Partial *Config
 }
 
-// Error returns the cause's text, with URLs redacted.
-func (e *UsageError) Error() string { return redact.URLs(e.Err.Error()) }
+// Error returns the cause's text, shortened and with URLs redacted.
+func (e *UsageError) Error() string { return redact.Message(e.Err.Error()) }
 
 // Unwrap returns the cause.
 func (e *UsageError) Unwrap() error { return e.Err }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
@@ -20,6 +21,9 @@ func invalidValue(setting, value string, err error, parse func(string) error) er
 		if err = parse(masked); err == nil {
 			err = errors.New("the credentials in a URL are malformed; remove them")
 		}
+	}
+	if short := bounded.Excerpt(masked); short != masked {
+		masked, err = short, errors.New(bounded.Excerpt(redact.URLs(err.Error()))) // a parser's error repeats the value
 	}
 	return fmt.Errorf("invalid value %q for %s: %w", masked, setting, err)
 }

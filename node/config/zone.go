@@ -3,8 +3,9 @@ package config
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 // readZone sets the zone from --zone-file.
@@ -15,7 +16,7 @@ func (c *Config) readZone() error {
 	if c.Zone != "" {
 		return errors.New("--zone and --zone-file are mutually exclusive")
 	}
-	content, err := os.ReadFile(c.zoneFile)
+	content, err := bounded.ReadFile(c.zoneFile, bounded.Settings)
 	if err != nil {
 		return fmt.Errorf("read --zone-file: %w", err)
 	}
