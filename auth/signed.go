@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 // The options of signed tokens.
@@ -71,7 +73,7 @@ func readKey(options map[string]string, name string) ([]byte, error) {
 	if options[name] == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(options[name])
+	text, err := bounded.ReadFile(options[name], bounded.Certificates)
 	if err != nil {
 		var path *os.PathError
 		if errors.As(err, &path) {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -89,7 +89,7 @@ func fromWebIdentity(env map[string]string, region string) (fetcher, error) {
 	// credentials.IAM would use the process's variables and the token without trimming them.
 	endpoint = cmp.Or(endpoint, stsEndpoint(cmp.Or(env["AWS_REGION"], region)))
 	readToken := func() (*credentials.WebIdentityToken, error) {
-		token, err := os.ReadFile(env[webTokenVariable])
+		token, err := bounded.ReadFile(env[webTokenVariable], bounded.Settings)
 		return &credentials.WebIdentityToken{Token: strings.TrimSpace(string(token))}, err
 	}
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
@@ -132,6 +132,9 @@ func withSessionName(next http.RoundTripper, name string) roundTripper {
 // fromFile returns keys without an expiration, so every request rereads the file.
 func fromFile(path, profile string) fetcher {
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
+		if err := bounded.CheckFiles(bounded.Settings, path); err != nil {
+			return credentials.Value{}, err
+		}
 		file := credentials.FileAWSCredentials{Filename: path, Profile: profile}
 		value, err := file.RetrieveWithCredContext(cc)
 		if err != nil && !errors.As(err, new(*fs.PathError)) { // a syntax error quotes its line, which may be the secret
@@ -156,7 +159,7 @@ func fromContainer(env map[string]string) (fetcher, error) {
 		iam := credentials.IAM{Endpoint: endpoint}
 		iam.Container.CredentialsRelativeURI, iam.Container.AuthorizationToken = "/", env["AWS_CONTAINER_AUTHORIZATION_TOKEN"]
 		if path := env["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]; path != "" {
-			token, err := os.ReadFile(path)
+			token, err := bounded.ReadFile(path, bounded.Settings)
 			if err != nil {
 				return credentials.Value{}, err
 			}

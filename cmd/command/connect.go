@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
@@ -87,8 +88,11 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 		config.Username, config.Password, config.Token = "", "", c.token
 	}
 	if c.usesTLS() {
-		var err error
-		if config.TLS, err = c.tls.ClientConfig(); err != nil {
+		err := bounded.CheckFiles(bounded.Certificates, c.tls.TrustedCAFile, c.tls.CertFile, c.tls.KeyFile)
+		if err == nil {
+			config.TLS, err = c.tls.ClientConfig()
+		}
+		if err != nil {
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
 	}

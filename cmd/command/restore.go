@@ -14,6 +14,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/pflag"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
 	"github.com/latchkey-db/latchkey/node"
@@ -145,7 +146,7 @@ func (f *restoreFlags) readToken() error {
 	if f.set.Changed(tokenFlag) {
 		return fmt.Errorf("--%s and --%s are mutually exclusive; %w", tokenFlag, tokenFileFlag, errUsage)
 	}
-	content, err := os.ReadFile(f.tokenFile)
+	content, err := bounded.ReadFile(f.tokenFile, bounded.Settings)
 	if err != nil {
 		var path *os.PathError
 		if errors.As(err, &path) {

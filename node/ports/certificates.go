@@ -1,6 +1,7 @@
 package ports
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"golang.org/x/time/rate"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/node/config"
 )
@@ -119,6 +121,9 @@ func (c *certificates) expires() time.Time { return c.newest().expires }
 
 // read loads the files.
 func (c *certificates) read() (*loaded, error) {
+	if err := checkSizes(c.info); err != nil {
+		return nil, err
+	}
 	serving, err := c.info.ServerConfig()
 	if err != nil {
 		return nil, err
@@ -154,8 +159,17 @@ func (c *certificates) read() (*loaded, error) {
 	return &loaded{serving: serving, dialing: dialing, expires: expires}, nil
 }
 
+// checkSizes bounds the files that etcd's library reads.
+func checkSizes(info transport.TLSInfo) error {
+	return cmp.Or(bounded.CheckFiles(bounded.Revocations, info.CRLFile),
+		bounded.CheckFiles(bounded.Certificates, info.CertFile, info.KeyFile, info.TrustedCAFile, info.ClientCertFile, info.ClientKeyFile))
+}
+
 // dialingConfig is info.ClientConfig with the revocation check, which the library omits.
 func dialingConfig(info transport.TLSInfo) (*tls.Config, error) {
+	if err := checkSizes(info); err != nil {
+		return nil, err
+	}
 	made, err := info.ClientConfig()
 	if err == nil {
 		info.ConfigureCRLVerification(made)
@@ -176,7 +190,7 @@ func (c *certificates) stamps() (all stamps) {
 // checkRevocations checks that a list of revoked certificates can be read, because
 // otherwise every handshake fails.
 func checkRevocations(name string) error {
-	b, err := os.ReadFile(name)
+	b, err := bounded.ReadFile(name, bounded.Revocations)
 	if err == nil {
 		_, err = x509.ParseRevocationList(b)
 	}

@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/pem"
-	"os"
 	"slices"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 // firstExpiry returns the first expiry among the presented chains, which must not be empty, and the trusted CAs.
@@ -37,7 +38,7 @@ func readAuthorities(name string) ([]*x509.Certificate, error) {
 	if name == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(name)
+	text, err := bounded.ReadFile(name, bounded.Certificates)
 	var blocks [][]byte
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		blocks = append(blocks, block.Bytes)

@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 const (
@@ -93,7 +95,7 @@ func holdsCluster(path string) (bool, error) {
 // loadLayout reads the layout of an earlier run, or else records that of c. The lock must be held.
 func (d *directory) loadLayout(ctx context.Context, c Config) error {
 	path := filepath.Join(d.path, layoutFile)
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, bounded.Settings)
 	if errors.Is(err, fs.ErrNotExist) {
 		d.layout = c.Layout
 		if text, err = json.Marshal(d.layout); err == nil {

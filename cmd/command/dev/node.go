@@ -60,13 +60,23 @@ func (n *node) outcome() string {
 	return n.process.ProcessState.String()
 }
 
+// logTailBytes is how much of a log logReason reads. It leaves room for the stack traces that follow a panic's message.
+const logTailBytes = 16 << 20
+
 // logReason returns the most telling line that the latest process has logged.
 func (n *node) logReason() string {
-	text, err := os.ReadFile(n.logPath)
+	f, err := os.Open(n.logPath)
 	if err != nil {
 		return err.Error()
 	}
-	return reason(string(text[min(n.logStart, int64(len(text))):]))
+	defer func() { _ = f.Close() }() // nothing was written
+	size, _ := f.Seek(0, io.SeekEnd) // 0 after an error
+	start := max(n.logStart, size-logTailBytes)
+	text, err := io.ReadAll(io.NewSectionReader(f, start, max(size-start, 0)))
+	if err != nil {
+		return err.Error()
+	}
+	return reason(string(text))
 }
 
 // reason returns a log's fatal message, or else its last line.

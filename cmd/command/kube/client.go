@@ -11,10 +11,11 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 const (
@@ -46,11 +47,11 @@ func NewClient(environ []string, dir string) (*Client, error) {
 	if host == "" || port == "" {
 		return nil, errors.New("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set; run this command in a pod")
 	}
-	namespace, err := os.ReadFile(filepath.Join(dir, "namespace"))
+	namespace, err := bounded.ReadFile(filepath.Join(dir, "namespace"), bounded.Settings)
 	if err != nil {
 		return nil, fmt.Errorf("read service account: %w", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	ca, err := bounded.ReadFile(filepath.Join(dir, "ca.crt"), bounded.Certificates)
 	if err != nil {
 		return nil, fmt.Errorf("read service account: %w", err)
 	}
@@ -70,7 +71,7 @@ type fields = map[string]any
 
 // call sends in and decodes the response into out. Either may be nil.
 func (c *Client) call(ctx context.Context, method, path string, in fields, out any) error {
-	token, err := os.ReadFile(c.tokenFile) // the kubelet rotates it
+	token, err := bounded.ReadFile(c.tokenFile, bounded.Settings) // the kubelet rotates it
 	if err != nil {
 		return err
 	}

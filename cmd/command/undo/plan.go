@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
@@ -173,6 +174,9 @@ func join(r Request, present iter.Seq2[*mvccpb.KeyValue, error], visit func(was,
 	return advance(nil)
 }
 
+// maxChangeBytes bounds one line of a plan, which is read into memory. A value takes 4/3 of its size.
+const maxChangeBytes = 256 << 20
+
 // errBadPlan is returned for a file that Plan did not write completely.
 var errBadPlan = errors.New("the file is not a complete plan; run latchkey undo plan again")
 
@@ -185,15 +189,20 @@ func readPlan(r io.ReadSeeker, visit func(Change) error) (h header, err error) {
 	if err != nil {
 		return h, fmt.Errorf("%w: %w", err, errBadPlan)
 	}
-	in := json.NewDecoder(zipped)
+	line := &io.LimitedReader{R: zipped, N: bounded.Settings}
+	in := json.NewDecoder(line)
 	if in.Decode(&h) != nil || h.Format != planFormat {
 		return h, errBadPlan
 	}
 	for last := []byte(nil); ; {
 		var c Change
-		if err := in.Decode(&c); errors.Is(err, io.EOF) {
+		line.N = maxChangeBytes
+		switch err := in.Decode(&c); {
+		case err != nil && line.N == 0:
+			return h, fmt.Errorf("a change is larger than %d MiB: %w", maxChangeBytes>>20, errBadPlan)
+		case errors.Is(err, io.EOF):
 			return h, nil
-		} else if err != nil {
+		case err != nil:
 			return h, fmt.Errorf("%w: %w", err, errBadPlan)
 		}
 		if bytes.Compare(c.Key, last) <= 0 || c.Action != Create && c.Action != Update && c.Action != Delete {
