@@ -31,12 +31,24 @@ func uncompressedStream(ctx context.Context) (messageStream, bool) {
 // receive reads the request of a unary call once there is memory for it. Until then flow control keeps all but
 // 64 KiB of it at the client.
 func (c *budgetedCall) receive(into any, decode func(any) error) error {
-	s, ok := uncompressedStream(c)
-	if !ok {
+	if grpc.ServerTransportStreamFromContext(c) == nil { // inProcess passes a decoded request
 		if err := decode(into); err != nil {
 			return err
 		}
 		return c.reserveRequest(int64(messageSize(into)))
+	}
+	s, ok := uncompressedStream(c)
+	if !ok {
+		var raw rawMessage
+		err := decode(&raw)
+		defer raw.Free()
+		if err == nil {
+			err = c.reserveRequest(int64(raw.Len()))
+		}
+		if err != nil {
+			return err
+		}
+		return c.decode(raw.BufferSlice, into)
 	}
 	var header [5]byte // a compression flag and the length
 	if err := s.ReadMessageHeader(header[:]); err != nil || header[0] != 0 {
@@ -49,21 +61,45 @@ func (c *budgetedCall) receive(into any, decode func(any) error) error {
 	if err := c.reserveRequest(size); err != nil {
 		return err
 	}
+	data, err := c.readOnlyMessage(s, size, header[:])
+	if err != nil {
+		return err
+	}
+	defer data.Free()
+	return c.decode(data, into)
+}
+
+// readOnlyMessage reads the body of a message, which must be the last. header is scratch space.
+func (c *budgetedCall) readOnlyMessage(s messageStream, size int64, header []byte) (mem.BufferSlice, error) {
 	if c.size > 0 {
 		end := c.conn.Transfer(c.l.config.Budgets.Requests, size, func() {})
 		defer end()
 	}
 	data, err := s.Read(int(size))
 	if err != nil {
-		return c.unreadable(err)
+		return nil, c.unreadable(err)
 	}
-	defer data.Free()
-	if err := s.ReadMessageHeader(header[:]); !errors.Is(err, io.EOF) {
-		return c.unreadable(err)
+	if err := s.ReadMessageHeader(header); !errors.Is(err, io.EOF) {
+		data.Free()
+		return nil, c.unreadable(err)
 	}
-	if err := c.l.codec.Unmarshal(data, into); err != nil {
+	return data, nil
+}
+
+// bytesPerElement is about the memory of a decoded comparison or operation.
+const bytesPerElement = 192
+
+// decode decodes the request once there is memory for its elements. A refused request stays empty, and fails in serve,
+// so that the interceptors record its error.
+func (c *budgetedCall) decode(data mem.BufferSlice, into any) error {
+	refusal, err := c.l.codec.decode(data, into, func(elements int) (err error) {
+		c.elements, err = c.l.elements.Acquire(c, int64(elements)*bytesPerElement)
+		return err
+	})
+	if err != nil {
 		return apierr.Undecodable(err)
 	}
+	c.refusal = refusal
 	return nil
 }
 

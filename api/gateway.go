@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"math"
 	"net"
 	"net/http"
@@ -37,7 +36,7 @@ type gateway struct {
 }
 
 // newGateway returns a gateway to the server that dial connects to.
-func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, log *slog.Logger) (*gateway, error) {
+func newGateway(dial func(context.Context) (net.Conn, error), c *Config) (*gateway, error) {
 	conn, err := grpc.NewClient("passthrough:///gateway",
 		grpc.WithChainStreamInterceptor(relayEvents),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
@@ -49,8 +48,8 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 	}
 	g := &gateway{
 		conn:    conn,
-		maxBody: jsonPerByte * int64(maxMessage),
-		marshaler: &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
+		maxBody: jsonPerByte * int64(c.maxMessage()),
+		marshaler: countingJSON{maxTxnOps: c.Keyspace.Limits.MaxTxnOps, json: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		}},
@@ -66,7 +65,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), maxMessage int, lo
 			return nil, fmt.Errorf("register gateway routes: %w", err)
 		}
 	}
-	g.websockets = &websockets{next: g.serve, maxMessage: g.maxBody, log: log}
+	g.websockets = &websockets{next: g.serve, maxMessage: g.maxBody, log: c.Log}
 	return g, nil
 }
 

@@ -165,6 +165,9 @@ func (i *interceptors) admitStream(
 		return err
 	}
 	defer done()
+	if !info.IsClientStream {
+		ss = singleRequestStream{ss, i.limiter.codec}
+	}
 	return apierr.Status(handler(srv, &openStream{ServerStream: ss, ctx: ctx}))
 }
 

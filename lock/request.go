@@ -96,6 +96,9 @@ type FieldError struct{ Field, Reason string }
 // Error names the field.
 func (e *FieldError) Error() string { return fmt.Sprintf("lock: %s: %s", e.Field, e.Reason) }
 
+// ErrNameCount is returned for a request with no lock or more than MaxNames.
+var ErrNameCount error = &FieldError{"keys", fmt.Sprintf("must have 1 to %d names", MaxNames)}
+
 func tooLong(field string, limit int) error {
 	return &FieldError{field, fmt.Sprintf("must not be longer than %d bytes", limit)}
 }
@@ -114,7 +117,7 @@ func checkDuration(field string, d, limit time.Duration) error {
 // check validates a request for the locks of names, which are sorted.
 func (r *Request) check(names []string) error {
 	if len(names) == 0 || len(names) > MaxNames {
-		return &FieldError{"keys", fmt.Sprintf("must have 1 to %d names", MaxNames)}
+		return ErrNameCount
 	}
 	for i, name := range names {
 		if err := checkNames(name, r.Client); err != nil {

@@ -3,6 +3,7 @@ package callmux
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -22,6 +23,8 @@ const (
 var (
 	ErrMalformed = errors.New("malformed lock stream")
 	ErrLimit     = errors.New("the lock stream exceeds a limit")
+	// ErrTooManyCalls is an ErrLimit.
+	ErrTooManyCalls = fmt.Errorf("%w: a batch has too many calls; send at most %d", ErrLimit, maxBatchCalls)
 )
 
 // Peer is the connection of one stream, and the handler of its calls.

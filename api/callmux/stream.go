@@ -112,8 +112,8 @@ func (s *stream) read(ctx context.Context) error {
 
 // checkBatch validates a batch and returns the highest ID so far.
 func checkBatch(batch *latchkeyv1.CallBatch, lastID uint64) (uint64, error) {
-	if n := len(batch.GetCalls()); n > maxBatchCalls {
-		return 0, fmt.Errorf("%w: a batch has %d calls; send at most %d", ErrLimit, n, maxBatchCalls)
+	if len(batch.GetCalls()) > maxBatchCalls {
+		return 0, ErrTooManyCalls
 	}
 	for _, c := range batch.GetCalls() {
 		if c.GetId() <= lastID {

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/api/count"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -22,6 +23,9 @@ func decodeRequest(body []byte, into any) error {
 	body = bytes.TrimPrefix(body, []byte("\uFEFF"))
 	if !utf8.Valid(body) {
 		return apierr.Invalid("latchkey: the request body is not valid UTF-8")
+	}
+	if count.TooManyItems(body) {
+		return apierr.Invalid("latchkey: the request body must be a JSON object with only the call's fields")
 	}
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(body, &members); err != nil {
@@ -69,6 +73,9 @@ func decodeField(value json.RawMessage, into any) (want string) {
 	case *string:
 		want = "a string"
 	case *[]string:
+		if count.TooManyItems(value) {
+			return "a shorter array of strings"
+		}
 		want = "an array of strings"
 	case *bool, **bool:
 		want = "true or false"
