@@ -184,20 +184,15 @@ func TestListPagesByWaiters(t *testing.T) {
 		}
 		names := slices.Sorted(maps.Keys(queues))
 		slices.SortStableFunc(names, func(a, b string) int { return len(queues[b]) - len(queues[a]) })
-		var got, want []string
+		var want []string
 		for _, name := range names {
 			want = append(want, fmt.Sprint(name, " 1+", len(queues[name])-1))
 		}
-		for r := (ListRequest{Limit: 3, ByWaiters: true}); ; {
-			page, err := e.List(e.ctx(), &r)
-			check(e.t, err)
-			got = append(got, page.names()...)
-			if r.Cursor = page.Cursor; r.Cursor == "" {
-				break
+		for _, offsets := range []bool{false, true} {
+			e.offsetCursors = func() bool { return offsets }
+			if got := e.listAll(ListRequest{Limit: 3, ByWaiters: true}); !slices.Equal(got, want) {
+				e.t.Errorf("offsets %t: got %q, want %q", offsets, got, want)
 			}
-		}
-		if !slices.Equal(got, want) {
-			e.t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

@@ -32,8 +32,13 @@ func under(prefix string) *pb.RangeRequest {
 // entries returns the queue entries among the keys under prefix, in queue order. It reuses kvs.
 func entries(prefix string, kvs []*mvccpb.KeyValue) []*mvccpb.KeyValue {
 	kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return !queue.IsEntry(prefix, kv) })
-	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	sortQueue(kvs)
 	return kvs
+}
+
+// sortQueue turns key order into queue order.
+func sortQueue(kvs []*mvccpb.KeyValue) {
+	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 }
 
 // asEntryEvent returns what a change of a key under prefix means for the lock API's queue. The put of a key
