@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -77,27 +78,46 @@ func (in *inspector) connected(s Streams, run func(context.Context, []string) er
 // pageSize is the largest page that the server returns.
 const pageSize = 1000
 
+// list prints the locks. It sorts by waiters itself, which reads each lock once and lists it once although its waiters change.
 func (in *inspector) list(ctx context.Context, args []string) error {
 	var prefix, cursor string
 	if len(args) > 0 {
 		prefix = args[0]
 	}
-	for {
-		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, ByWaiters: in.byWaiters})
+	var locks []*latchkeyv1.LockSummary
+	for first := true; ; {
+		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize})
 		if err != nil {
 			return err
 		}
-		if cursor == "" {
+		locks, cursor = append(locks, page.Locks...), page.Cursor
+		if in.byWaiters {
+			if cursor != "" {
+				continue
+			}
+			slices.SortStableFunc(locks, func(a, b *latchkeyv1.LockSummary) int { return cmp.Compare(b.Waiters, a.Waiters) })
+		}
+		if first {
 			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS", "METADATA")
 		}
-		for _, l := range page.Locks {
-			in.out.summary(l)
-		}
-		if err := in.out.flush(); err != nil || page.Cursor == "" {
+		if err := in.printSummaries(locks); err != nil || cursor == "" {
 			return err
 		}
-		cursor = page.Cursor
+		locks, first = nil, false
 	}
+}
+
+// printSummaries flushes after each page's worth of locks, which bounds the printer's buffer.
+func (in *inspector) printSummaries(locks []*latchkeyv1.LockSummary) error {
+	for page := range slices.Chunk(locks, pageSize) {
+		for _, l := range page {
+			in.out.summary(l)
+		}
+		if err := in.out.flush(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // page requests one page, for which the server may scan all keys under the prefix. Counting them needs the same shards, but is quick.
