@@ -52,6 +52,19 @@ func (e *exitError) Unwrap() error { return e.err }
 
 // newRoot returns the command tree.
 func newRoot(s Streams) *cobra.Command {
+	return rootOf(s, lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), usageCommand(s), checkCommand(s),
+		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), devCommand(s), kubernetesCommand(s))
+}
+
+// rootFor returns a tree that has the named command, if that exists. Scripts run lock often, so it does not pay for the others.
+func rootFor(s Streams, name string) *cobra.Command {
+	if name == "lock" {
+		return rootOf(s, lockCommand(s))
+	}
+	return newRoot(s)
+}
+
+func rootOf(s Streams, commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use: "latchkey", SilenceErrors: true, SilenceUsage: true,
 		// The root's flags are the server's. Cobra only completes them.
@@ -62,8 +75,7 @@ func newRoot(s Streams) *cobra.Command {
 	root.SetOut(s.Out)
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
-	root.AddCommand(lockCommand(s), locksCommand(s), shardCommand(s), placementCommand(s), memberCommand(s), quotaCommand(s), usageCommand(s), checkCommand(s),
-		upgradeCommand(s), snapshotCommand(s), recoverCommand(s), undoCommand(s), migrateCommand(s), devCommand(s), kubernetesCommand(s), watchdogCommand(s))
+	root.AddCommand(commands...)
 	addEtcdctlHabits(root)
 	root.InitDefaultCompletionCmd()
 	requireSubcommand(subcommand(root, "completion"))
@@ -99,13 +111,13 @@ func Known(args []string) bool {
 		args = args[1:]
 	}
 	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd ||
-		subcommand(newRoot(Streams{}), args[0]) != nil)
+		subcommand(rootFor(Streams{}, args[0]), args[0]) != nil)
 }
 
 // Run runs a subcommand and returns its exit code. The caller cancels ctx on SIGINT and SIGTERM.
 func Run(ctx context.Context, args []string, s Streams) int {
-	root := newRoot(s)
 	args, hoisted := hoist(args)
+	root := rootFor(s, args[0])
 	if hoisted && subcommand(root, args[0]) == nil {
 		// The argument is not quoted, because it may be a misplaced password.
 		_, _ = fmt.Fprintln(s.Err, "latchkey: the connection flags are not followed by a command that takes them; see latchkey --help")

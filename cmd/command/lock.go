@@ -16,6 +16,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/cmd/command/job"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 	"github.com/latchkey-db/latchkey/lock"
@@ -48,6 +49,8 @@ type lockFlags struct {
 	client      string
 	name        string
 	program     []string
+	// job runs the program. It is nil if there is none.
+	job *job.Job
 }
 
 func lockCommand(s Streams) *cobra.Command {
@@ -121,6 +124,11 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 		return 0, err
 	}
 	defer func() { _ = etcd.Close() }()
+	if len(f.program) > 0 {
+		// The next holder waits for neither the start nor the exit of the job's watchdog.
+		f.job = job.New()
+		defer f.job.Close()
+	}
 	c := client.New(etcd)
 	session, err := f.openSession(ctx, c)
 	if err != nil {

@@ -9,7 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/cmd/command/job"
@@ -33,13 +35,6 @@ type notStartedError struct{ error }
 // Unwrap returns the failure.
 func (e notStartedError) Unwrap() error { return e.error }
 
-func watchdogCommand(s Streams) *cobra.Command {
-	return &cobra.Command{
-		Use: job.WatchdogCommand, Hidden: true, Args: arguments(0, 0),
-		RunE: func(*cobra.Command, []string) error { return job.Watchdog(s.In, s.Out) },
-	}
-}
-
 // runUnder runs the program and returns its exit status after all of its processes have exited.
 func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant *client.Grant, limit <-chan time.Time, s Streams) (int, error) {
 	// After an outage, let the lease be renewed first. Otherwise the program would be terminated at once.
@@ -51,18 +46,27 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 	cmd := exec.Command(f.program[0], f.program[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.In, s.Out, s.Err
 	cmd.Env = append(slices.Clone(s.Environ), tokenVariable+"="+grant.Token().String())
-	j, err := job.Start(ctx, cmd, session.Left)
+	err := f.job.Start(ctx, cmd, session.Left)
 	if err != nil && cmd.Process == nil {
 		err = notStartedError{err}
 	}
 	if err != nil {
 		return exitFailed, err
 	}
-	code, lost := f.supervise(ctx, j, session, grant, limit)
+	prepareRelease()
+	code, lost := f.supervise(ctx, f.job, session, grant, limit)
 	if lost != nil {
 		return exitFailed, fmt.Errorf("lost lock %q and terminated the command: %w", f.name, lost)
 	}
 	return code, nil
+}
+
+// prepareRelease builds the codecs of a release's messages. Their first use takes longer than a local round trip, and the
+// next holder would wait for it.
+func prepareRelease() {
+	for _, m := range []proto.Message{new(pb.RangeRequest), &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{}}}, new(pb.LeaseRevokeRequest)} {
+		proto.Size(m)
+	}
 }
 
 // supervise waits for the job. It ends the job if the lock is lost or about to expire, or if limit fires, and returns why.

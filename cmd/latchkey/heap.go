@@ -121,3 +121,11 @@ func manageHeap(ctx context.Context, memory int64, log *slog.Logger) (started fu
 		go trimAfterLoads(ctx, readHeap, debug.FreeOSMemory)
 	}
 }
+
+// postponeCollection doubles the heap at which Go first collects. Package initialization almost fills the default of 4 MiB,
+// so a short command would collect just before its exit. GOGC takes precedence.
+func postponeCollection() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(2 * defaultPercent)
+	}
+}

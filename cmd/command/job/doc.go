@@ -11,9 +11,5 @@ package job
 
 import "time"
 
-// WatchdogCommand is the argument with which a job starts the calling binary again. The binary must
-// then call Watchdog.
-const WatchdogCommand = "lock-watchdog"
-
 // pollInterval is how often a job checks for remaining processes that are not the caller's children.
 const pollInterval = 50 * time.Millisecond

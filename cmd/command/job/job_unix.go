@@ -15,20 +15,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-db/latchkey/cmd/command/job/watchdog"
 )
 
-// relayed are the signals that the calling process passes on. The job has its own process group, so a
-// signal from the terminal reaches either the job or the caller, never both.
-var relayed = []os.Signal{
-	unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGWINCH, unix.SIGTSTP,
-}
-
-// Job is a running program with its descendants.
+// Job is a program with its descendants.
 type Job struct {
 	// group is the ID of the program's process and of its process group.
 	group    int
 	left     func() time.Duration
-	watchdog *watchdog
+	watchdog *watchdogProcess
 	terminal *terminal
 	// exited and code describe the program itself.
 	exited bool
@@ -38,31 +34,57 @@ type Job struct {
 	done  chan int
 }
 
-// Start runs cmd as a job. The streams of cmd must be files or nil. The job calls left periodically for
-// the time that it may still run, and is killed after that time even if the calling process is stopped.
-// If ctx has ended, the program is not started; afterwards ctx has no effect.
-func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job, error) {
-	w, err := startWatchdog()
-	if err != nil {
-		return nil, fmt.Errorf("start the watchdog process: %w", err)
+// New prepares a job, which the caller must close. It starts the watchdog, so that Start need not wait for that.
+func New() *Job {
+	w, _ := startWatchdog() // Start tries again, and reports the error
+	return &Job{watchdog: w, done: make(chan int, 1)}
+}
+
+// Close waits for the watchdog to exit. If the job has started, Done must have delivered its status.
+func (j *Job) Close() {
+	if j.watchdog != nil {
+		j.watchdog.close()
 	}
-	j := &Job{left: left, watchdog: w, terminal: openTerminal(), done: make(chan int, 1)}
+}
+
+// awaitWatchdog replaces a watchdog that has failed since New, which can be long ago.
+func (j *Job) awaitWatchdog() (err error) {
+	if j.watchdog != nil && j.watchdog.awaitReady() == nil {
+		return nil
+	}
+	j.Close()
+	if j.watchdog, err = startWatchdog(); err != nil {
+		return err
+	}
+	return j.watchdog.awaitReady()
+}
+
+// Start runs cmd as the job, and may be called once. The streams of cmd must be files or nil. The job calls left
+// periodically for the time that it may still run, and is killed after that time even if the calling process is stopped.
+// If ctx has ended, the program is not started; afterwards ctx has no effect.
+func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
+	if err := j.awaitWatchdog(); err != nil {
+		return fmt.Errorf("start the watchdog process: %w", err)
+	}
+	j.left = left
+	j.terminal = openTerminal()
 	started := make(chan error)
 	go func() {
-		runtime.LockOSThread() // Linux kills the program when the thread that started it exits
-		defer runtime.UnlockOSThread()
 		signals := make(chan os.Signal, 64)
 		signal.Notify(signals, unix.SIGCHLD, unix.SIGCONT, unix.SIGTTIN)
-		for _, s := range relayed {
+		// The job has its own process group, so a signal from the terminal reaches either the job or the caller, never both.
+		for _, s := range watchdog.Relayed {
 			if !signal.Ignored(s) { // as under nohup; the program inherits that
 				signal.Notify(signals, s)
 			}
 		}
+		runtime.LockOSThread() // Linux kills the program when the thread that started it exits
 		err := j.start(ctx, cmd)
 		if err == nil {
 			started <- nil
 			j.supervise(signals)
 		}
+		runtime.UnlockOSThread() // signal.Stop, like Notify, is slow on a locked thread
 		j.empty.Store(true)
 		j.watchdog.dismiss()
 		j.terminal.close()
@@ -72,7 +94,7 @@ func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job,
 			started <- err
 		}
 	}()
-	return j, <-started
+	return <-started
 }
 
 func (j *Job) start(ctx context.Context, cmd *exec.Cmd) error {

@@ -3,7 +3,6 @@ package job
 import (
 	"context"
 	"errors"
-	"io"
 	"os/exec"
 	"runtime"
 	"syscall"
@@ -13,22 +12,28 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Job is a running program with its descendants.
+// Job is a program with its descendants.
 type Job struct {
 	// object stays open until the calling process exits.
 	object windows.Handle
 	done   chan int
 }
 
-// Start runs cmd as a job, and kills the job when left reports that no time remains. The console
+// New prepares a job, which the caller must close.
+func New() *Job { return &Job{done: make(chan int, 1)} }
+
+// Close does nothing, because Windows needs no watchdog.
+func (*Job) Close() {}
+
+// Start runs cmd as the job, and kills the job when left reports that no time remains. The console
 // delivers Ctrl-C to the job directly.
-func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job, error) {
+func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
 	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
 	object, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
 	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
@@ -42,7 +47,7 @@ func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job,
 		err = cmd.Start()
 	}
 	if err != nil {
-		return nil, errors.Join(err, windows.CloseHandle(object))
+		return errors.Join(err, windows.CloseHandle(object))
 	}
 	var assigned error
 	err = cmd.Process.WithHandle(func(h uintptr) { assigned = windows.AssignProcessToJobObject(object, windows.Handle(h)) })
@@ -50,9 +55,9 @@ func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job,
 		err = resume(uint32(cmd.Process.Pid))
 	}
 	if err != nil {
-		return nil, errors.Join(err, cmd.Process.Kill(), windows.CloseHandle(object))
+		return errors.Join(err, cmd.Process.Kill(), windows.CloseHandle(object))
 	}
-	j := &Job{object: object, done: make(chan int, 1)}
+	j.object = object
 	go func() {
 		for ; j.active(); time.Sleep(pollInterval) {
 			if left() <= 0 {
@@ -62,7 +67,7 @@ func Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) (*Job,
 		_ = cmd.Wait() // ProcessState has the status
 		j.done <- cmd.ProcessState.ExitCode()
 	}()
-	return j, nil
+	return nil
 }
 
 // resume starts the only thread of a suspended process.
@@ -108,6 +113,3 @@ func (j *Job) Terminate() { j.Kill() }
 
 // Kill kills every process of the job.
 func (j *Job) Kill() { _ = windows.TerminateJobObject(j.object, 1) }
-
-// Watchdog is not used on Windows.
-func Watchdog(io.Reader, io.Writer) error { return errors.ErrUnsupported }

@@ -3,113 +3,87 @@
 package job
 
 import (
-	"encoding/binary"
 	"errors"
-	"io"
 	"os"
 	"os/exec"
-	"os/signal"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/latchkey-db/latchkey/cmd/command/job/watchdog"
 )
 
-// order tells the watchdog to kill a process group at a deadline. The zero order dismisses it.
-type order struct {
-	Group    int64
-	Deadline time.Duration
+// watchdogProcess is the caller's end of a watchdog.
+type watchdogProcess struct {
+	// orders is the watchdog's standard input, and ready its output.
+	orders, ready *os.File
+	process       *os.Process
+	deadline      time.Duration
 }
 
-// now reads a monotonic clock that all processes share.
-func now() time.Duration {
-	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // this clock always exists
-	return time.Duration(t.Nano())
-}
-
-// watchdog is the caller's end of the pipe to the watchdog process.
-type watchdog struct {
-	pipe     *os.File
-	process  *os.Process
-	deadline time.Duration
-}
-
-// startWatchdog returns when the watchdog process is ready for orders.
-func startWatchdog() (*watchdog, error) {
+// startWatchdog does not wait until the watchdog is ready.
+func startWatchdog() (*watchdogProcess, error) {
 	path, err := executable()
 	if err != nil {
 		return nil, err
 	}
-	r, w, err := os.Pipe()
+	in, orders, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = r.Close() }()
-	// In its own session, the watchdog receives no signal that is meant for the caller's group.
-	cmd := &exec.Cmd{Path: path, Args: []string{os.Args[0], WatchdogCommand}, Stdin: r, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
-	ready, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
-	if err == nil {
-		_, err = ready.Read(make([]byte, 1))
-		err = errors.Join(err, ready.Close())
-	}
+	defer func() { _ = in.Close() }()
+	ready, out, err := os.Pipe()
 	if err != nil {
-		return nil, errors.Join(err, w.Close())
+		return nil, errors.Join(err, orders.Close())
 	}
-	return &watchdog{pipe: w, process: cmd.Process}, nil
+	defer func() { _ = out.Close() }()
+	// In its own session, the watchdog receives no signal that is meant for the caller's group.
+	cmd := &exec.Cmd{Path: path, Args: []string{os.Args[0], watchdog.Command}, Stdin: in, Stdout: out, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	if err := cmd.Start(); err != nil {
+		return nil, errors.Join(err, orders.Close(), ready.Close())
+	}
+	return &watchdogProcess{orders: orders, ready: ready, process: cmd.Process}, nil
+}
+
+// awaitReady returns nil when the watchdog is ready for orders. It fails if the process has died or is stopped.
+func (w *watchdogProcess) awaitReady() error {
+	pid, err := unix.Wait4(w.process.Pid, nil, unix.WNOHANG|unix.WUNTRACED, nil)
+	if err != nil {
+		return err
+	}
+	if pid != 0 {
+		return errors.New("it was killed or stopped")
+	}
+	_, err = w.ready.Read(make([]byte, 1))
+	return err
 }
 
 // arm sends the job's deadline if it has moved.
-func (w *watchdog) arm(group int, left func() time.Duration) {
+func (w *watchdogProcess) arm(group int, left func() time.Duration) {
 	// The clock is read first, so a pause between the two calls cannot extend the deadline.
-	if deadline := now() + left(); deadline > w.deadline+time.Millisecond {
+	if deadline := watchdog.Now() + left(); deadline > w.deadline+time.Millisecond {
 		w.deadline = deadline
-		w.send(order{int64(group), deadline})
+		w.send(watchdog.Order{Group: int64(group), Deadline: deadline})
 	}
 }
 
 // send ignores errors: without its watchdog, the caller still supervises the job.
-func (w *watchdog) send(o order) {
-	_ = w.pipe.SetWriteDeadline(time.Now().Add(pollInterval))
-	_ = binary.Write(w.pipe, binary.BigEndian, o)
+func (w *watchdogProcess) send(o watchdog.Order) {
+	_ = w.orders.SetWriteDeadline(time.Now().Add(pollInterval))
+	_ = o.Send(w.orders)
 }
 
-// dismiss ends the watchdog without harm to the job. The process may have been reaped already.
-func (w *watchdog) dismiss() {
-	w.send(order{})
-	_ = w.pipe.Close()
+// dismiss tells the watchdog to exit without harm to the job. It is idempotent.
+func (w *watchdogProcess) dismiss() {
+	w.send(watchdog.Order{})
+	_ = w.orders.Close()
+}
+
+// close dismisses the watchdog and waits for its exit. The process may have been reaped already.
+func (w *watchdogProcess) close() {
+	w.dismiss()
 	_ = w.process.Signal(unix.SIGCONT)
 	_, _ = w.process.Wait()
-}
-
-// Watchdog is the body of the watchdog process. It kills the job when its deadline passes, or when in is
-// closed because the job's owner has died.
-func Watchdog(in io.Reader, ready io.Writer) error {
-	signal.Ignore(relayed...) // a service manager signals every process of a service
-	if _, err := ready.Write([]byte{'\n'}); err != nil {
-		return err
-	}
-	timer := time.NewTimer(0)
-	for last := (order{}); ; {
-		var next order
-		err := binary.Read(in, binary.BigEndian, &next)
-		timer.Stop()
-		switch {
-		case err != nil:
-			last.execute()
-			return err
-		case next == order{}:
-			return nil
-		}
-		last, timer = next, time.AfterFunc(next.Deadline-now(), next.execute)
-	}
-}
-
-func (o order) execute() {
-	if o.Group > 1 { // kill gives 0 and -1 other meanings
-		_ = unix.Kill(-int(o.Group), unix.SIGKILL) // the group may have exited
-	}
+	_ = w.ready.Close()
 }
