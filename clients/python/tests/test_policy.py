@@ -18,6 +18,7 @@ from latchkey._engine import Engine
 from latchkey._pacing import Lease, Pacing
 from latchkey._renewer import Renewer
 from latchkey._responses import LOGIN, VALIDATE, Response
+from latchkey._timers import Timers
 from latchkey._transport import Settings, Transport
 from latchkey._waiting import Waiting
 
@@ -85,6 +86,7 @@ def model(request, monkeypatch):
     with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(time)) as runner:
         engine.loop = runner.get_loop()
         engine.loop.time = lambda: time.now
+        engine.timers = Timers(engine.loop)
         for module in "_transport", "_waiting", "_renewer", "_credentials":
             monkeypatch.setattr(f"latchkey.{module}.clock", engine.loop.time)
         yield Model(engine)

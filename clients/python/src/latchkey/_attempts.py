@@ -5,9 +5,10 @@ import math
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, Self
 
-from ._engine import Alarm, Engine
+from ._engine import Engine
 from ._errors import PermissionDenied
 from ._responses import Response
+from ._timers import Alarm
 
 # The longest Retry-After that is honored, in seconds.
 MAX_RETRY_AFTER = 30
@@ -52,7 +53,7 @@ class Attempts:
         self._engine = engine
         self.running: dict[Attempt, Sent] = {}  # oldest first
         self.wake = asyncio.Event()
-        self._alarm = Alarm(engine.loop, self.wake.set)
+        self._alarm = Alarm(engine.timers, self.wake.set)
         self.failed: list[tuple[Sent, Transient]] = []  # during the last call of result
 
     def __enter__(self) -> Self:

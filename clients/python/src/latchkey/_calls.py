@@ -8,9 +8,10 @@ from typing import Any
 
 from ._attempts import Attempt, Attempts, Refused, Sent
 from ._connections import Use
-from ._engine import Alarm, Engine
+from ._engine import Engine
 from ._pacing import MAX_PATIENCE, WARY_PATIENCE, Backoff, Lease, Pacing, earlier, later
 from ._responses import Response
+from ._timers import Alarm
 from ._window import Slot, Window
 
 # The calls in flight unless they stall, and likewise the renewals of holders. Waiters get half as many.
@@ -71,12 +72,12 @@ class Calls:
         self.preferred = 0  # the endpoint that gets the first attempt
         self._responded = [-math.inf] * endpoints
         self._active: list[Call] = []
-        self._alarm = Alarm(engine.loop, self._probe_on_schedule)
+        self._alarm = Alarm(engine.timers, self._probe_on_schedule)
         self._probes = self._prompt_responses = 0
         extra = min(MAX_EXTRA_RENEWALS, engine.descriptors.for_renewals())
-        self._windows = dict.fromkeys(Rank, Window(engine.loop, self.pacing, MAX_CALLS, 3 * MAX_CALLS)) | {
-            Rank.HOLDER: Window(engine.loop, self.pacing, MAX_CALLS, MAX_CALLS + extra),
-            Rank.WAITER: Window(engine.loop, self.pacing, MAX_CALLS // 2, 3 * MAX_CALLS // 2),
+        self._windows = dict.fromkeys(Rank, Window(engine.timers, self.pacing, MAX_CALLS, 3 * MAX_CALLS)) | {
+            Rank.HOLDER: Window(engine.timers, self.pacing, MAX_CALLS, MAX_CALLS + extra),
+            Rank.WAITER: Window(engine.timers, self.pacing, MAX_CALLS // 2, 3 * MAX_CALLS // 2),
         }
 
     async def run(self, send: Send, rank: Rank, lease: Lease | None, timeout: float = math.inf) -> Response:

@@ -9,7 +9,6 @@ import collections
 import contextlib
 import contextvars
 import logging
-import math
 import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -19,6 +18,7 @@ from ._descriptors import Descriptors
 from ._errors import Error
 from ._flag import Result
 from ._native import original, start_thread
+from ._timers import Timers
 
 T = TypeVar("T")
 
@@ -29,19 +29,6 @@ LOG_TIMEOUT = 1.0
 log = logging.getLogger("latchkey")
 
 
-class Alarm:
-    """A timer that can be moved. Setting it to infinity stops it."""
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, ring: Callable[[], None]) -> None:
-        self._loop, self._ring = loop, ring
-        self._timer: asyncio.TimerHandle | None = None
-
-    def set(self, at: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_at(at, self._ring) if at < math.inf else None
-
-
 class Engine:
     """The background thread of one process. It runs until the process ends."""
 
@@ -49,6 +36,7 @@ class Engine:
         self.loop = asyncio.SelectorEventLoop(original("selectors", "DefaultSelector")())
         self.loop.set_debug(False)
         self.loop.set_exception_handler(self._report)
+        self.timers = Timers(self.loop)
         self.descriptors = Descriptors()
         self.thread_id: int | None = None
         self._pid = os.getpid()

@@ -1,6 +1,5 @@
 """A request for one or several locks."""
 
-import asyncio
 import contextlib
 import math
 import os
@@ -13,11 +12,12 @@ from typing import SupportsFloat, TypedDict
 from ._attempts import MAX_ATTEMPTS
 from ._calls import Rank
 from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
-from ._engine import Alarm, Engine
+from ._engine import Engine
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import clock
 from ._pacing import Lease
 from ._responses import ACQUIRE, RENEW, VALIDATE, Json, Response, grants_of
+from ._timers import Alarm, Timeout
 from ._transport import Transport
 from ._waiting import Waiting
 
@@ -161,7 +161,7 @@ class LockRequest(Claim):
         """An earlier waiter may be waiting for the caller's own share. That ends only if it gives up."""
         advice = "if an earlier waiter needs that share, this is a deadlock; pass a timeout"
         text = f"this thread or task is waiting for {self.label}, of which it holds a share; {advice}"
-        alarm = Alarm(engine.loop, lambda: engine.warn(text))
+        alarm = Alarm(engine.timers, lambda: engine.warn(text))
         alarm.set(engine.loop.time() + NESTED_WARNING if self._holds else math.inf)
         try:
             yield
@@ -171,7 +171,7 @@ class LockRequest(Claim):
     async def _wait(self, transport: Transport, body: Json) -> Response:
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(left + transport.pacing.patience):
+                with Timeout(transport.engine.timers, left + transport.pacing.patience):
                     response = await Waiting(transport, body, self._deadline).response()
                 if not response.gone or clock() < self._deadline - EARLY_TIMEOUT:
                     return response

@@ -38,6 +38,7 @@ from ._reasons import (
 from ._renewer import RENEWALS_PER_TTL, Renewer
 from ._responses import CLOSE_SESSION, VALIDATE
 from ._tether import Tether
+from ._timers import Alarm, Timeout
 from ._transport import Transport
 
 # Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
@@ -92,7 +93,7 @@ class Session:
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
         self._tasks: list[asyncio.Task[None]] = []
-        self._timer: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(self.engine.timers, self._check)
 
     @property
     def id(self) -> str | None:
@@ -206,8 +207,7 @@ class Session:
 
     def _check(self) -> None:
         """Act on the session's state, and schedule the next check."""
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.set(math.inf)
         if self._revoking:
             return
         self._renewer.record_pause()
@@ -236,7 +236,7 @@ class Session:
 
     def _check_in(self, latest: float) -> float:
         delay = min(latest, CHECK_INTERVAL if self._leaked_checks == 1 else until_check())
-        self._timer = self.engine.loop.call_later(delay, self._check)
+        self._alarm.set(self.engine.loop.time() + delay)
         return delay
 
     def _check_holder(self) -> None:
@@ -358,7 +358,7 @@ class Session:
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
         timeout, began = self._transport.timeout, clock()
         try:
-            async with asyncio.timeout(timeout):
+            with Timeout(self.engine.timers, timeout):
                 if self._confirming:
                     await self._confirm(timeout / 2)  # the release must get its turn
                 if cleanup is None:

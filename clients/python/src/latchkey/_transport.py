@@ -20,6 +20,7 @@ from ._lifetime import clock, describe_pause
 from ._listener import Events, Listener
 from ._pacing import MAX_PATIENCE, Lease, earlier
 from ._responses import LOGIN, TXN, Json, Response, is_genuine
+from ._timers import Timeout
 from ._tls import ContextSource
 
 # Seconds without a response until a login may be repeated, at first. Each costs the server a bcrypt.
@@ -107,7 +108,7 @@ class Transport:
 
         began = clock()
         try:
-            async with asyncio.timeout(self.timeout):
+            with Timeout(self.engine.timers, self.timeout):
                 return await self.calls.run(send, rank, None, self.timeout)
         except TimeoutError:
             raise self.unavailable(self.timeout, began) from None

@@ -8,8 +8,8 @@ import math
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
-from ._engine import Alarm
 from ._pacing import Pacing
+from ._timers import Alarm, Timers
 
 # While an urgent call waits, a turn lasts so many seconds and round trips.
 SHORT_TURN = 0.1
@@ -31,12 +31,12 @@ class Window:
     The oldest `narrow` calls stay, or a slow server could never respond.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, pacing: Pacing, narrow: int, wide: int) -> None:
-        self._loop, self._pacing, self._narrow, self._wide = loop, pacing, narrow, wide
+    def __init__(self, timers: Timers, pacing: Pacing, narrow: int, wide: int) -> None:
+        self._loop, self._pacing, self._narrow, self._wide = timers.loop, pacing, narrow, wide
         self._active: list[Slot] = []  # oldest first
         self._queue: list[tuple[tuple[float, ...], int, Slot, asyncio.Future[None]]] = []  # a heap
         self._arrivals, self._cancelled = itertools.count(), 0
-        self._alarm = Alarm(loop, self._admit)
+        self._alarm = Alarm(timers, self._admit)
 
     @contextlib.asynccontextmanager
     async def turn(self, slot: Slot, priority: tuple[float, ...]) -> AsyncIterator[None]:
