@@ -6,9 +6,10 @@ import socket
 import threading
 
 import pytest
-from conftest import PATIENCE
+from conftest import PATIENCE, eventually
 
 import latchkey
+from latchkey import _connections
 
 BODY = b'{"valid":false,"holders":[]}'
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -70,12 +71,74 @@ def responding(response, host="127.0.0.1", family=socket.AF_INET):
 @pytest.mark.parametrize("form", RESPONSES)
 def test_response(form, read_size, monkeypatch):
     size = max(read_size, len(RESPONSES[form]) // 200)
-    monkeypatch.setattr("asyncio.selector_events._SelectorTransport.max_size", size)
+    monkeypatch.setattr("latchkey._connections._input", memoryview(bytearray(size)))
     with (
         responding(RESPONSES[form]) as (port, _),
         latchkey.Client(f"127.0.0.1:{port}", request_timeout=PATIENCE) as client,
     ):
         assert client.holders("a") == []
+
+
+def test_usual_responses_need_no_parser(client, name, monkeypatch):
+    monkeypatch.setattr(_connections, "_new_parser", None)
+    client.acquire(name).release()
+
+
+@contextlib.contextmanager
+def keeping_alive(response):
+    """Yields a port that never closes a connection, and a list that says of each whether it is still open."""
+
+    def serve(connection, index):
+        with connection, contextlib.suppress(OSError):
+            while part := connection.recv(4096):
+                if part.endswith(b"}"):
+                    connection.sendall(response)
+        is_open[index] = False
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while connection := listener.accept()[0]:
+                is_open.append(True)
+                threading.Thread(target=serve, args=(connection, len(is_open) - 1), daemon=True).start()
+
+    is_open = []
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield listener.getsockname()[1], is_open
+        listener.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.mark.parametrize(
+    ("response", "connections"),
+    [
+        (OK + SIZED, 1),
+        (OK + b"Connection: Keep-Alive\r\n" + SIZED, 1),
+        (chunked(), 1),
+        (OK + b"CONNECTION: close\r\n" + SIZED, 3),
+        (OK + b"Connection: keep-alive, close\r\n" + SIZED, 3),
+        (OK + SIZED + OK + SIZED, 3),
+    ],
+)
+def test_reuse(response, connections, monkeypatch):
+    monkeypatch.setattr("latchkey._calls.Calls._probe", lambda _: False)
+    with (
+        keeping_alive(response) as (port, is_open),
+        latchkey.Client(f"127.0.0.1:{port}", request_timeout=PATIENCE) as client,
+    ):
+        for _ in range(3):
+            assert client.holders("a") == []
+        assert len(is_open) == connections
+
+
+def test_idle_connections_close(monkeypatch):
+    monkeypatch.setattr(_connections, "IDLE_TIMEOUT", 0.01)
+    with (
+        keeping_alive(OK + SIZED) as (port, is_open),
+        latchkey.Client(f"127.0.0.1:{port}", request_timeout=PATIENCE) as client,
+    ):
+        for _ in range(2):
+            client.holders("a")
+            eventually(lambda: not any(is_open))
 
 
 @pytest.mark.parametrize(

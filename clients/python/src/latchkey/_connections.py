@@ -1,7 +1,8 @@
 """HTTP/1.1 connections to one endpoint.
 
-They use h11 directly. An HTTP library would bring the application into the path of a renewal, through
-its log handlers, its executor and its instrumentation.
+An HTTP library would bring the application into the path of a renewal, through its log handlers, its executor
+and its instrumentation. So a connection writes its own requests, and parses responses with h11. A success
+that arrives whole and has a plain Content-Length bypasses h11, which costs more than the rest of a call.
 """
 
 import asyncio
@@ -10,7 +11,6 @@ import enum
 import math
 import re
 import socket
-from collections.abc import AsyncIterator
 from typing import Any
 
 import h11
@@ -18,6 +18,7 @@ import h11
 from ._endpoint import Endpoint
 from ._engine import Engine
 from ._resolver import Address, Resolver
+from ._timers import Alarm
 from ._tls import Channel, ContextSource
 from ._workers import Offload
 
@@ -31,6 +32,15 @@ MAX_HEAD_BYTES = 256 << 10
 
 # RFC 9112 requires a recipient to accept whitespace before a chunk extension, but h11 rejects it.
 _PADDED_CHUNK_SIZE = re.compile(rb"^([0-9A-Fa-f]+)[ \t]+;")
+# A header that affects neither the framing nor the connection.
+_NEUTRAL = rb"(?:(?!content-length:|transfer-encoding:|connection:(?! keep-alive\r))[a-z0-9-]+: [ -~]*\r\n)*"
+# The head of a success with one Content-Length, on a connection that stays open.
+_USUAL_HEAD = re.compile(
+    rb"HTTP/1\.1 200 OK\r\n(?i:%scontent-length: ([0-9]{1,8})\r\n%s)\r\n" % (_NEUTRAL, _NEUTRAL)
+)
+
+# All connections read into it. asyncio would allocate 256 KiB for each read, which takes three system calls.
+_input = memoryview(bytearray(64 << 10))
 
 
 class Use(enum.Flag):
@@ -42,12 +52,16 @@ class Use(enum.Flag):
     DRAIN = enum.auto()  # one that is worth keeping if the request is cancelled
 
 
-class Connection(asyncio.Protocol):
+class Connection(asyncio.BufferedProtocol):
     """Carries one request at a time. All its failures are OSErrors."""
 
-    def __init__(self, engine: Engine, raw: socket.socket) -> None:
-        self._engine, self._raw = engine, raw
-        self._http = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
+    def __init__(self, engine: Engine, endpoint: Endpoint, raw: socket.socket) -> None:
+        self._engine, self._prefix, self._raw = engine, endpoint.prefix, raw
+        self._headers = f"Host: {endpoint.authority}\r\nContent-Type: application/json\r\n"
+        self._awaits_head = False
+        # The latest response has either a parser, or a complete body that is None once it has been read.
+        self._http: h11.Connection | None = None
+        self._body: bytes | None = None
         self._channel: Channel | None = None  # set after the TLS handshake
         self._unparsed = bytearray()
         self._chunked = False
@@ -58,12 +72,18 @@ class Connection(asyncio.Protocol):
         self._received = 0
         self.closed = False
         self.retry_after = b""  # that header of the latest response
-        self.expiry: asyncio.TimerHandle | None = None  # set while it is idle
+        self.idle_since: float | None = None  # by the loop's clock; None while it is in use
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return _input
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._receive(_input[:nbytes].tobytes())
+
+    def _receive(self, data: bytes) -> None:
         self._received += len(data)
         if self._channel is not None:
             try:
@@ -72,7 +92,7 @@ class Connection(asyncio.Protocol):
             except OSError as error:
                 self._failure = str(error)
                 return self.close()
-        if (data and self.expiry is not None) or self._received > MAX_RESPONSE_BYTES:
+        if (data and self.idle_since is not None) or self._received > MAX_RESPONSE_BYTES:
             return self.close()
         self._unparsed += data
         self._readable.set()
@@ -99,26 +119,29 @@ class Connection(asyncio.Protocol):
             self._write(reply)
             if done:
                 self._channel = channel
-                return self.data_received(self._take(len(self._unparsed)))
+                return self._receive(self._take(len(self._unparsed)))
             while not self._unparsed:
                 await self._await_data()
 
-    async def send(self, target: str, headers: list[tuple[str, str]], body: bytes) -> int:
-        """Send a POST request, and return the status of its response."""
+    async def send(self, path: str, body: bytes, token: str | None) -> int:
+        """Send a POST request, and return the status of its response.
+
+        Nothing needs escaping: the endpoint's parser and the check of a login's response have validated it.
+        """
         if self.closed:
             raise ConnectionError(self._failure)
-        self._received = 0
-        head = h11.Request(method="POST", target=target, headers=headers)
-        for part in head, h11.Data(data=body), h11.EndOfMessage():
-            self._write(self._http.send(part) or b"")
-        while not isinstance(event := await self._next_event(), h11.Response):
-            pass
-        self.retry_after = dict(event.headers).get(b"retry-after", b"")
-        return event.status_code
+        self._received, self._awaits_head, self._http, self._body = 0, True, None, None
+        headers = f"{self._headers}Authorization: {token}\r\n" if token else self._headers
+        head = f"POST {self._prefix}{path} HTTP/1.1\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
+        self._write(head.encode() + body)
+        return await self._read_head()
 
     async def read(self) -> bytes | None:
         """Return the next part of the response's body, or None at its end."""
-        event = await self._next_event()
+        if self._http is None:
+            body, self._body = self._body, None
+            return body
+        event = await self._next_event(self._http)
         return bytes(event.data) if isinstance(event, h11.Data) else None
 
     async def read_all(self) -> bytes:
@@ -128,22 +151,41 @@ class Connection(asyncio.Protocol):
         return b"".join(parts)
 
     async def discard_response(self) -> None:
-        while self._http.their_state in (h11.SEND_RESPONSE, h11.SEND_BODY):
-            await self._next_event()
+        if self._awaits_head:
+            await self._read_head()
+        while self._http is not None and self._http.their_state is h11.SEND_BODY:
+            await self._next_event(self._http)
 
-    def recycle(self) -> bool:
-        """Prepare for another request, and report whether that is possible."""
-        http = self._http
-        if self.closed or http.their_state is not h11.DONE or http.our_state is not h11.DONE:
+    @property
+    def reusable(self) -> bool:
+        """Whether the response has ended, and the connection can carry another request."""
+        if self.closed or self._awaits_head or self._unparsed:
             return False
-        http.start_next_cycle()
-        return not http.trailing_data[0] and not self._unparsed
+        http = self._http
+        return http is None or (http.their_state is http.our_state is h11.DONE and not http.trailing_data[0])
 
-    async def _next_event(self) -> object:
+    async def _read_head(self) -> int:
+        """Return the response's status. After a cancellation, another call continues."""
+        if self._http is None:
+            while not self._unparsed:
+                await self._await_data()
+            usual = _USUAL_HEAD.match(self._unparsed, 0, MAX_HEAD_BYTES)
+            if usual and usual.end() + int(usual[1]) == len(self._unparsed):
+                self._body = bytes(self._unparsed[usual.end() :])
+                self._unparsed.clear()
+                self._awaits_head, self.retry_after = False, b""
+                return 200
+            self._http, self._before_chunk = _new_parser(), False
+        while not isinstance(event := await self._next_event(self._http), h11.Response):
+            pass
+        self._awaits_head, self.retry_after = False, dict(event.headers).get(b"retry-after", b"")
+        return event.status_code
+
+    async def _next_event(self, http: h11.Connection) -> object:
         try:
-            while (event := self._http.next_event()) is h11.NEED_DATA:
-                if (data := self._next_line()) or self.closed:
-                    self._http.receive_data(data)
+            while (event := http.next_event()) is h11.NEED_DATA:
+                if (data := self._next_line(http)) or self.closed:
+                    http.receive_data(data)
                 else:
                     await self._await_data()
         except h11.ProtocolError as error:
@@ -158,11 +200,11 @@ class Connection(asyncio.Protocol):
             self._before_chunk = isinstance(event, h11.Data) and event.chunk_end
         return event
 
-    def _next_line(self) -> bytes:
+    def _next_line(self, http: h11.Connection) -> bytes:
         """Return the input up to the end of a line. Only a chunk's size has to be complete."""
         end = self._unparsed.find(b"\n") + 1
         if not self._before_chunk:
-            is_body = self._http.their_state is h11.SEND_BODY
+            is_body = http.their_state is h11.SEND_BODY
             return self._take(end if end and (self._chunked or not is_body) else len(self._unparsed))
         line = self._take(end)
         self._before_chunk = not line.strip()
@@ -184,6 +226,27 @@ class Connection(asyncio.Protocol):
             self._transport.write(self._channel.encrypt(data) if self._channel else data)
 
 
+def _new_parser() -> h11.Connection:
+    """Return a parser that expects the response to a POST request."""
+    http = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
+    http.send(h11.Request(method="POST", target="/", headers=[("Host", "unsent")]))
+    http.send(h11.EndOfMessage())
+    return http
+
+
+class Loan:
+    """A connection for one request. Leaving the context returns it to its pool, or closes it."""
+
+    def __init__(self, pool: "Connections", connection: Connection, use: Use) -> None:
+        self._pool, self._connection, self._use = pool, connection, use
+
+    def __enter__(self) -> Connection:
+        return self._connection
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        self._pool.take_back(self._connection, self._use, error)
+
+
 class Connections:
     """The connection pool of one endpoint. Only the background thread uses it."""
 
@@ -195,32 +258,23 @@ class Connections:
         self._resolver = Resolver(endpoint.host, endpoint.port)
         self._idle: dict[bool, list[Connection]] = {False: [], True: []}  # by whether they are vital
         self._draining: asyncio.Task[None] | None = None
+        self._expiry = Alarm(engine.timers, self._expire)
+        self._expires = False  # whether that alarm is set
 
-    @contextlib.asynccontextmanager
-    async def request(
-        self, path: str, body: bytes, token: str | None, use: Use
-    ) -> AsyncIterator[tuple[int, Connection]]:
-        """Send a request, and yield its status and the connection from which to read its body."""
-        headers = [
-            ("Host", self._endpoint.authority),
-            ("Content-Type", "application/json"),
-            ("Content-Length", str(len(body))),
-        ]
-        if token:
-            headers.append(("Authorization", token))
+    async def borrow(self, use: Use) -> Loan:
         vital, spare = Use.VITAL in use, len(self._idle[True]) > 1
         connection = None if Use.FRESH in use else self._take(vital) or self._take(not vital and spare)
-        connection = connection or await self._connect(vital)
-        try:
-            yield await connection.send(self._endpoint.prefix + path, headers, body), connection
-        except BaseException as error:
-            keep = isinstance(error, asyncio.CancelledError) and Use.DRAIN in use and Use.FRESH not in use
-            if keep and (self._draining is None or self._draining.done()):
-                self._drain(connection, self._idle[vital])
-            else:
-                connection.close()
-            raise
-        self._put(connection, self._idle[vital])
+        return Loan(self, connection or await self._connect(vital), use)
+
+    def take_back(self, connection: Connection, use: Use, error: BaseException | None) -> None:
+        idle = self._idle[Use.VITAL in use]
+        if error is None:
+            return self._put(connection, idle)
+        keep = isinstance(error, asyncio.CancelledError) and Use.DRAIN in use and Use.FRESH not in use
+        if keep and (self._draining is None or self._draining.done()):
+            self._drain(connection, idle)
+        else:
+            connection.close()
 
     def _drain(self, connection: Connection, idle: list[Connection]) -> None:
         """A slow server makes releases overtake renewals. A dial for each would keep it slow."""
@@ -237,32 +291,36 @@ class Connections:
         """Close the connections that became idle before a time of the loop."""
         if self._draining is not None:
             self._draining.cancel()
+        self._close_older(before)
+
+    def _close_older(self, before: float) -> None:
         for idle in self._idle.values():
-            while idle and (expiry := idle[0].expiry) and expiry.when() - IDLE_TIMEOUT < before:
-                expiry.cancel()
+            while idle and (idle[0].idle_since or 0) < before:
                 idle.pop(0).close()
+        oldest = min((idle[0].idle_since or 0 for idle in self._idle.values() if idle), default=math.inf)
+        self._expiry.set(oldest + IDLE_TIMEOUT)
+        self._expires = oldest < math.inf
+
+    def _expire(self) -> None:
+        self._close_older(self._engine.loop.time() - IDLE_TIMEOUT)
 
     def _take(self, vital: bool) -> Connection | None:
         idle = self._idle[vital]
         while idle:
             connection = idle.pop()
-            if connection.expiry is not None:
-                connection.expiry.cancel()
-            connection.expiry = None
+            connection.idle_since = None
             if not connection.closed:
                 return connection
         return None
 
     def _put(self, connection: Connection, idle: list[Connection]) -> None:
-        def expire() -> None:
-            idle.remove(connection)
-            connection.close()
-
-        if len(idle) < MAX_IDLE and connection.recycle():
-            connection.expiry = self._engine.loop.call_later(IDLE_TIMEOUT, expire)
-            idle.append(connection)
-        else:
-            connection.close()
+        if len(idle) >= MAX_IDLE or not connection.reusable:
+            return connection.close()
+        connection.idle_since = now = self._engine.loop.time()
+        idle.append(connection)
+        if not self._expires:
+            self._expiry.set(now + IDLE_TIMEOUT)
+            self._expires = True
 
     async def _connect(self, vital: bool) -> Connection:
         async with asyncio.timeout(self._timeout):
@@ -283,7 +341,7 @@ class Connections:
             if not self._engine.inherited:
                 descriptors.refill()
             raise
-        connection = Connection(self._engine, raw)
+        connection = Connection(self._engine, self._endpoint, raw)
         try:
             await loop.create_connection(lambda: connection, sock=raw)
             if self._tls is not None:

@@ -168,8 +168,8 @@ class Transport:
         pool, token = self._pools[self.calls.preferred], self._token_for(self.calls.preferred)
         self.engine.descriptors.blocking += 1
         try:
-            async with pool.request(path, json.dumps(body).encode(), token, Use.FRESH) as response:
-                yield response
+            with await pool.borrow(Use.FRESH) as connection:
+                yield await connection.send(path, json.dumps(body).encode(), token), connection
         finally:
             self.engine.descriptors.blocking -= 1
 
@@ -229,7 +229,8 @@ class Transport:
     async def _post(self, endpoint: int, path: str, body: Json, token: str | None, use: Use) -> Response:
         sent, pool = clock(), self._pools[endpoint]
         try:
-            async with pool.request(path, json.dumps(body).encode(), token, use) as (status, connection):
+            with await pool.borrow(use) as connection:
+                status = await connection.send(path, json.dumps(body).encode(), token)
                 raw = await connection.read_all()
                 try:
                     return self._decode(
