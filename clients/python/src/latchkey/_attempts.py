@@ -2,9 +2,10 @@
 
 import asyncio
 import math
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, Self
 
+from ._connections import Use
 from ._engine import Engine
 from ._errors import PermissionDenied
 from ._responses import Response
@@ -15,7 +16,10 @@ MAX_RETRY_AFTER = 30
 # The attempts that one request has in flight.
 MAX_ATTEMPTS = 4
 
-Attempt = asyncio.Task[Response]
+# An attempt returns its error instead of raising it, so that asyncio does not log an ignored one.
+Attempt = asyncio.Task[Response | Exception]
+# Sends one attempt of a request to an endpoint.
+Send = Callable[[int, Use], Coroutine[Any, Any, Response]]
 
 
 class Transient(Exception):
@@ -66,11 +70,10 @@ class Attempts:
         for task in list(reversed(self.running))[count:]:
             self._drop(task)
 
-    def start(self, sent: Sent, attempt: Coroutine[Any, Any, Response]) -> Attempt:
+    def start(self, sent: Sent, send: Send, use: Use) -> Attempt:
         if len(self.running) >= MAX_ATTEMPTS:
             self._drop(list(self.running)[1])  # a slow server responds to the oldest first
-        task = self._engine.spawn(attempt)
-        task.add_done_callback(self._done)
+        task = self._engine.loop.create_task(self._run(send, sent.endpoint, use))
         self.running[task] = sent
         return task
 
@@ -84,17 +87,23 @@ class Attempts:
         self.wake.clear()
         self.failed = []
         for task in [task for task in self.running if task.done()]:
-            sent = self.running.pop(task)
-            try:
-                return sent, task.result()
-            except Transient as error:
-                self.failed.append((sent, error))
+            sent, outcome = self.running.pop(task), task.result()
+            if isinstance(outcome, Response):
+                return sent, outcome
+            if not isinstance(outcome, Transient):
+                raise outcome
+            self.failed.append((sent, outcome))
         return None
 
     def _drop(self, task: Attempt) -> None:
         if task.cancel():
             del self.running[task]
 
-    def _done(self, task: Attempt) -> None:
-        if not task.cancelled():
-            self.wake.set()
+    async def _run(self, send: Send, endpoint: int, use: Use) -> Response | Exception:
+        outcome: Response | Exception
+        try:
+            outcome = await send(endpoint, use)
+        except Exception as error:
+            outcome = error
+        self.wake.set()  # a done callback would take another iteration of the loop
+        return outcome

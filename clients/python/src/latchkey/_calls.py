@@ -3,10 +3,9 @@
 import asyncio
 import enum
 import math
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
-from ._attempts import Attempt, Attempts, Refused, Sent
+from ._attempts import Attempt, Attempts, Refused, Send, Sent
 from ._connections import Use
 from ._engine import Engine
 from ._pacing import MAX_PATIENCE, WARY_PATIENCE, Backoff, Lease, Pacing, earlier, later
@@ -27,9 +26,6 @@ GRACE = 0.1
 # The overdue calls that are repeated if a balancer hides the bad path.
 HIDDEN_REPEATS = 4
 RESPONSES_PER_PROBE = 10
-
-# Sends one attempt of a request to an endpoint.
-Send = Callable[[int, Use], Coroutine[Any, Any, Response]]
 
 
 class Rank(enum.IntEnum):
@@ -82,11 +78,12 @@ class Calls:
 
     async def run(self, send: Send, rank: Rank, lease: Lease | None, timeout: float = math.inf) -> Response:
         """Return the first definite response. The caller cancels the call after its timeout."""
-        call, evictions = Call(self._engine, send, rank, lease), 0
+        call, window, evictions = Call(self._engine, send, rank, lease), self._windows[rank], 0
         urgent_at = call.began + lease.ttl * URGENT if lease else math.inf
         while True:
             call.slot = Slot(call.attempts.wake.set, urgent_at)
-            async with self._windows[rank].turn(call.slot, (evictions, rank, urgent_at)):
+            try:
+                await window.enter(call.slot, (evictions, rank, urgent_at))
                 left = call.began + timeout - self._now()
                 if rank is Rank.INITIAL and left < min(4 * self.pacing.latency, timeout / 2):
                     raise TimeoutError  # in a lasting overload, every call would time out in flight
@@ -98,6 +95,8 @@ class Calls:
                 finally:
                     self._active.remove(call)
                     self._schedule_probe()
+            finally:
+                window.leave(call.slot)
             pause = earlier(min(2**evictions, MAX_PATIENCE))
             if call.retry_at < math.inf:
                 pause = max(pause, call.retry_at - self._now())
@@ -132,8 +131,8 @@ class Calls:
         if call.preferred != self.preferred:
             endpoint = call.preferred = self.preferred
         call.last = Sent(endpoint, self._now(), self.pacing.patience)
-        call.count, call.retry_at, call.silent_at = call.count + 1, math.inf, self._now() + later(SILENCE)
-        call.attempts.start(call.last, call.send(endpoint, call.use | use))
+        call.count, call.retry_at, call.silent_at = call.count + 1, math.inf, call.last.at + later(SILENCE)
+        call.attempts.start(call.last, call.send, call.use if use is Use.ANY else call.use | use)
 
     async def _finish(self, call: Call, sent: Sent) -> None:
         now, running = self._now(), call.attempts.running
@@ -184,8 +183,10 @@ class Calls:
         return sorted(overdue, key=lambda call: (call.count, -call.last.at))
 
     def _schedule_probe(self) -> None:
-        patience = self.pacing.patience
-        due = min((call.last.at + patience * call.jitter for call in self._unanswered()), default=math.inf)
+        due = math.inf
+        if self._active:
+            patience = self.pacing.patience
+            due = min([call.last.at + patience * call.jitter for call in self._unanswered()], default=due)
         self._alarm.set(max(due, self.pacing.probe_at))
 
     def _probe_on_schedule(self) -> None:

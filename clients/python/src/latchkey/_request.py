@@ -146,6 +146,8 @@ class LockRequest(Claim):
         return dict(zip(self.names, tokens, strict=True))
 
     async def _send(self, transport: Transport, body: Json) -> Response:
+        if not self._holds:
+            return await self._wait(transport, body)
         if self._self_deadlock():
             # The caller's own lock may have been force-released.
             response = await _try_lock(transport, body)
@@ -162,7 +164,7 @@ class LockRequest(Claim):
         advice = "if an earlier waiter needs that share, this is a deadlock; pass a timeout"
         text = f"this thread or task is waiting for {self.label}, of which it holds a share; {advice}"
         alarm = Alarm(engine.timers, lambda: engine.warn(text))
-        alarm.set(engine.loop.time() + NESTED_WARNING if self._holds else math.inf)
+        alarm.set(engine.loop.time() + NESTED_WARNING)
         try:
             yield
         finally:

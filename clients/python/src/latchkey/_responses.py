@@ -3,8 +3,7 @@
 The checks use only fields that every released server sends.
 """
 
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._errors import PermissionDenied, RequestError
 from ._limits import explain
@@ -28,8 +27,7 @@ _LOGIN_ERRORS = ("etcdserver: user name is empty", "etcdserver: revision of auth
 _RESOURCE_EXHAUSTED = 8
 
 
-@dataclass(frozen=True)
-class Response:
+class Response(NamedTuple):
     status: int
     body: Json
     sent: float  # by clock(), before the attempt was sent

@@ -72,10 +72,10 @@ class Session:
         self.lifetime = Lifetime()  # the holder may work while it lasts
         self.lease = Lifetime()  # the client renews while it lasts
         self._renewer = Renewer(transport, claim, self.lifetime, self.lease, self._check)
-        self.acquired = Result[Tokens]()
+        self.acquired: Result[Tokens] = Result()
         self.ended = Flag()  # set when the holder is told to stop
         self.settled = Flag()  # set when the client neither renews nor waits for a block
-        self.revoked = Result[None]()
+        self.revoked: Result[None] = Result()
         self.closing: str | None = None  # why the lease is to be revoked
         self.released = False  # by the holder, while it still held the lock
         self.confirm_release = False  # whether a release first asks the server if the lock is still held
@@ -390,21 +390,30 @@ class Session:
     async def _confirm(self, timeout: float) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
         began = clock()
-        validations = (
-            self._transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": token}, Rank.RELEASE)
-            for name, token in self.tokens.items()
-        )
         try:
-            with self.engine.spawning(validations) as tasks:
-                for task in asyncio.as_completed(tasks, timeout=timeout):
-                    if not (await task)["valid"]:
-                        if clock() >= self.lifetime.until:
-                            raise Error("its lease may have expired since")
-                        self.refuted, self.lifetime.reason = True, TAKEN
-                        return
+            with Timeout(self.engine.timers, timeout):
+                held = await self._validate_all()
+            if not held:
+                if clock() >= self.lifetime.until:
+                    raise Error("its lease may have expired since")
+                self.refuted, self.lifetime.reason = True, TAKEN
         except TimeoutError:
             self.unconfirmed = self._transport.unavailable(timeout, began)
         except Error as error:
             self.unconfirmed = error
         finally:
             self._report_end()
+
+    async def _validate_all(self) -> bool:
+        """Report whether all locks are held. A stalled response must not hide another lock's loss."""
+        if len(self.tokens) == 1:
+            return await self._validate(self.claim.names[0])
+        with self.engine.spawning(map(self._validate, self.tokens)) as tasks:
+            for task in asyncio.as_completed(tasks):
+                if not await task:
+                    return False
+        return True
+
+    async def _validate(self, name: str) -> bool:
+        request = {"lock_key": name, "fencing_token": self.tokens[name]}
+        return bool((await self._transport.fetch(VALIDATE, request, Rank.RELEASE))["valid"])

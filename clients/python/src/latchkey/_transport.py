@@ -177,7 +177,7 @@ class Transport:
         """Send a request to one endpoint, and log in if necessary. Raise Transient if a retry may succeed."""
         token = self._token_for(endpoint)
         response = await self._post(endpoint, path, body, token, use)
-        if not response.needs_login or self._credentials is None:
+        if self._credentials is None or not response.needs_login:
             return response
         self._asked.add(endpoint)
         if self._token == token:
@@ -249,6 +249,8 @@ class Transport:
             decoded = json.loads(raw)
         except (ValueError, RecursionError):
             decoded = None
+        if status == 200 and isinstance(decoded, dict) and is_genuine(path, body, status, decoded):
+            return Response(status, decoded, sent)
         summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
         if status == 413 and path == TXN:  # also from a proxy, or a candidate would retry forever
             return Response(status, {"error": f"the election's value is too large: {summary}"}, sent)

@@ -117,7 +117,7 @@ class Waiting:
             self._descriptors.blocking -= 1
 
         sent = Sent(self._endpoint, self._transport.engine.loop.time())
-        attempt = self._attempts.start(sent, self._attempt(sent.endpoint, use))
+        attempt = self._attempts.start(sent, self._attempt, use)
         self._descriptors.blocking += 1
         attempt.add_done_callback(finished)
         self._doubt.clear()

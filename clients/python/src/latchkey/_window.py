@@ -1,11 +1,10 @@
 """Limits the calls in flight."""
 
 import asyncio
-import contextlib
 import heapq
 import itertools
 import math
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from ._pacing import Pacing
@@ -38,22 +37,30 @@ class Window:
         self._arrivals, self._cancelled = itertools.count(), 0
         self._alarm = Alarm(timers, self._admit)
 
-    @contextlib.asynccontextmanager
-    async def turn(self, slot: Slot, priority: tuple[float, ...]) -> AsyncIterator[None]:
+    async def enter(self, slot: Slot, priority: tuple[float, ...]) -> None:
+        """Wait for a turn. The caller must call `leave`, even if it is cancelled meanwhile."""
+        if not self._queue and len(self._active) < self._narrow:
+            return self._begin(slot, self._loop.time())
         admitted = self._loop.create_future()
         heapq.heappush(self._queue, (priority, next(self._arrivals), slot, admitted))
         try:
             self._admit()
             await admitted
-            yield
         finally:
-            if slot in self._active:
-                self._active.remove(slot)
-                self._loop.call_soon(self._admit)  # after the caller has queued its next step
-            elif admitted.cancelled():  # in a lasting overload, its entry may never reach the head
+            if admitted.cancelled():  # in a lasting overload, its entry may never reach the head
                 self._cancelled += 1
                 if self._cancelled > len(self._queue) / 2:
                     self._queue, self._cancelled = sorted(one for one in self._queue if not one[3].done()), 0
+
+    def leave(self, slot: Slot) -> None:
+        if slot in self._active:
+            self._active.remove(slot)
+            if self._queue:
+                self._loop.call_soon(self._admit)  # after the caller has queued its next step
+
+    def _begin(self, slot: Slot, now: float) -> None:
+        slot.since = now
+        self._active.append(slot)
 
     def _admit(self) -> None:
         now = self._loop.time()
@@ -62,8 +69,7 @@ class Window:
             if not admitted.done():
                 if (at := self._make_room(slot, now)) > now:
                     return self._alarm.set(at)
-                slot.since = now
-                self._active.append(slot)
+                self._begin(slot, now)
                 admitted.set_result(None)
             heapq.heappop(self._queue)
         self._alarm.set(math.inf)
