@@ -9,6 +9,7 @@ import collections
 import contextlib
 import contextvars
 import logging
+import math
 import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -18,7 +19,7 @@ from ._descriptors import Descriptors
 from ._errors import Error
 from ._flag import Result
 from ._native import original, start_thread
-from ._timers import Timers
+from ._timers import Alarm, Timers
 
 T = TypeVar("T")
 
@@ -129,6 +130,34 @@ class Engine:
     def _report(self, _loop: object, context: dict[str, Any]) -> None:
         if not self.inherited and not sys.is_finalizing():
             self.warn(f"error on the background thread: {context['message']}: {context.get('exception')!r}")
+
+
+class Deferred:
+    """A task that starts after a delay. It costs little if it is cancelled before that."""
+
+    def __init__(
+        self, engine: Engine, delay: float, function: Callable[[], Coroutine[Any, Any, None]]
+    ) -> None:
+        self._engine, self._function = engine, function
+        self._task: asyncio.Task[None] | None = None
+        self._alarm: Alarm | None = Alarm(engine.timers, self.start)
+        self._alarm.set(engine.loop.time() + delay)
+
+    def start(self) -> None:
+        """Start the task now, unless it has started or is cancelled."""
+        if self._stop_alarm():
+            self._task = self._engine.spawn(self._function())
+
+    def cancel(self) -> None:
+        self._stop_alarm()
+        if self._task is not None:
+            self._task.cancel()
+
+    def _stop_alarm(self) -> bool:
+        alarm, self._alarm = self._alarm, None
+        if alarm is not None:
+            alarm.set(math.inf)
+        return alarm is not None
 
 
 _engines: dict[int, Engine] = {}  # by process ID, because a fork() from C runs no hook

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from ._calls import Rank
 from ._claim import Claim, Tokens, renew_session
+from ._engine import Deferred
 from ._errors import Error, LockLost, Unavailable
 from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
@@ -19,6 +20,8 @@ from ._transport import Transport
 RENEWALS_PER_TTL = 4
 # Renewals also detect force-releases and frozen nodes, so a long TTL must not make them rare.
 MAX_RENEWAL_INTERVAL = 4.0
+# The age of a lease, in seconds, at which it gets a task that renews it. No renewal is due so soon.
+RENEWER_DELAY = 0.1
 # Seconds for which the notice of a loss waits for its cause, and the most that a high latency adds.
 DIAGNOSIS_TIMEOUT = 0.25
 MAX_DIAGNOSIS_LATENCY = 0.5
@@ -111,8 +114,12 @@ class Renewer:
                 return
             await asyncio.sleep(min(left, MAX_RENEWAL_INTERVAL))
 
-    async def renew(self, session_id: str, name: str) -> None:
-        """Renew the lease through one name, until that is lost or the task is cancelled."""
+    def start(self, session_id: str, name: str) -> Deferred:
+        """Renew the lease through one name, until that is lost or the result is cancelled."""
+        delay = self._renewed[name] + RENEWER_DELAY - clock()
+        return Deferred(self._transport.engine, delay, lambda: self._renew(session_id, name))
+
+    async def _renew(self, session_id: str, name: str) -> None:
         sent = self._renewed[name]
         await self._await_renewal(sent)
         while True:

@@ -17,6 +17,7 @@ from concurrent.futures import Future
 from ._calls import Rank
 from ._claim import Claim, Tokens
 from ._cleanup import Cleanups
+from ._engine import Deferred
 from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
 from ._lifetime import Lifetime, clock
@@ -92,7 +93,7 @@ class Session:
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks: list[asyncio.Task[None] | Deferred] = []
         self._alarm = Alarm(self.engine.timers, self._check)
 
     @property
@@ -320,7 +321,7 @@ class Session:
         try:
             await self._cleanups.admit(self.claim)
             session_id = await self._renewer.open()
-            self._tasks.append(self.engine.spawn(self._renewer.renew(session_id, first)))
+            self._tasks.append(self._renewer.start(session_id, first))
             self._check()
             tokens = await self.claim.acquire(self._transport, session_id)
         except Exception as error:
@@ -331,7 +332,7 @@ class Session:
         if self.lifetime.remaining():
             self._begin_hold(tokens)
             for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
-                self._tasks.append(self.engine.spawn(self._renewer.renew(session_id, name)))
+                self._tasks.append(self._renewer.start(session_id, name))
             self.acquired.succeed(tokens)
             self._check()
 

@@ -12,6 +12,7 @@ import math
 
 from ._attempts import Attempt, Attempts, Refused, Sent
 from ._connections import Use
+from ._engine import Deferred
 from ._lifetime import clock
 from ._pacing import Backoff, earlier
 from ._responses import ACQUIRE, Json, Response
@@ -21,6 +22,8 @@ from ._transport import Transport
 REFRESH_INTERVAL = 10.0
 # The first refresh comes sooner, because the first attempt may not have arrived.
 FIRST_REFRESH = 2.0
+# Seconds after which the first attempt gets a task that refreshes it. A free lock is granted sooner.
+PROMPT = 0.1
 # The least seconds between two early refreshes: at first, and at most. A slow server needs time to respond.
 MIN_SPACING = 1.0
 MAX_SPACING = 8.0
@@ -44,10 +47,15 @@ class Waiting:
         self._queued = False  # whether an attempt may have entered the queue
         self._doubt = asyncio.Event()  # set if an attempt has failed, or other requests have failed over
         self._spacing = MIN_SPACING
+        self._started = 0.0  # the start of the latest attempt, by clock()
 
     async def response(self) -> Response:
         transport, attempts, backoff = self._transport, self._attempts, Backoff()
-        sending = transport.engine.spawn(self._send())
+        if self._descriptors.may_block():
+            self._start(Use.ANY)
+            sending = Deferred(transport.engine, PROMPT, self._refresh)
+        else:
+            sending = Deferred(transport.engine, 0, self._send)
         transport.on_failover.add(self._follow)
         try:
             with attempts:
@@ -59,6 +67,7 @@ class Waiting:
                         if onward and sent.endpoint == self._endpoint:
                             self._endpoint = (sent.endpoint + 1) % transport.endpoints
                         self._doubt.set()
+                    sending.start()
                 return won[1]
         finally:
             transport.on_failover.discard(self._follow)
@@ -71,6 +80,9 @@ class Waiting:
     async def _send(self) -> None:
         await self._await_connection()
         self._start(Use.ANY)
+        await self._refresh()
+
+    async def _refresh(self) -> None:
         interval = first = min(FIRST_REFRESH + 4 * self._transport.pacing.latency, REFRESH_INTERVAL)
         while True:
             early = await self._await_refresh(interval)
@@ -100,7 +112,7 @@ class Waiting:
 
     async def _await_refresh(self, interval: float) -> bool:
         """Return when it is time for another attempt, and report whether a failure brought that forward."""
-        started, early = clock(), False
+        started, early = self._started, False
         due = started + earlier(interval)  # spreads the waiters that started together
         while self._attempts.running and (left := due - clock()) > 0:
             with contextlib.suppress(TimeoutError):
@@ -118,6 +130,7 @@ class Waiting:
 
         sent = Sent(self._endpoint, self._transport.engine.loop.time())
         attempt = self._attempts.start(sent, self._attempt, use)
+        self._started = clock()
         self._descriptors.blocking += 1
         attempt.add_done_callback(finished)
         self._doubt.clear()
