@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +39,21 @@ func TestCostOfAnUncontendedCycle(t *testing.T) {
 		}
 		if waited := time.Since(began); waited > 0 {
 			t.Errorf("the cycles waited %v for timers", waited)
+		}
+	})
+}
+
+func TestLockOfASessionTakesTwoRoundTrips(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		f.unaryFrozen.Store(true) // a unary call would hang
+		var calls atomic.Int64
+		count := func(*latchkeyv1.Call) { calls.Add(1) }
+		f.onCall.Store(&count)
+		check(t, f.hold(t, "a").Release(t.Context()))
+		synctest.Wait()
+		if n := calls.Load(); n != 2 {
+			t.Errorf("%d calls, want 2", n)
 		}
 	})
 }

@@ -65,10 +65,10 @@
 //
 // # Counting work
 //
-// The scenarios "fleet_*" and "burst" run behind a proxy that counts calls, streams and dials. It can delay responses,
+// The scenarios "round_trips", "fleet_*" and "burst" run behind a proxy that counts calls, streams and dials. It can delay responses,
 // pause nodes, and model a server with one FIFO queue. Run them with -v to see the counts.
 //
-// Their two modes run until the worker is killed. Client number I keeps the lock NAME/hold-I, and prints
+// The modes of the last two run until the worker is killed. Client number I keeps the lock NAME/hold-I, and prints
 // "acquired TOKEN" and "lost" for it.
 //
 // Mode "fleet" takes the options clients=N, period_ms=N and credentials=PATH. Each client has its own connections.

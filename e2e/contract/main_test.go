@@ -34,6 +34,8 @@ type language struct {
 	command func(*testing.T) []string
 	// cycleCalls is the number of calls that acquire and release a free lock.
 	cycleCalls int
+	// blockCalls are the requests of a block under a free lock, as the meter names them.
+	blockCalls []string
 	// reportsFirstName is set if the listener gets only the first name of several locks, as released programs may expect.
 	reportsFirstName bool
 	// extra are scenarios for this client alone.
@@ -43,10 +45,14 @@ type language struct {
 var languages = []language{
 	{
 		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
-		extra: []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
+		blockCalls: []string{"opensession", "acquire", "leaserevoke"},
+		extra:      []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
 	},
-	{name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true},
-	{name: "java", command: javaCommand, cycleCalls: 3},
+	{
+		name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true,
+		blockCalls: []string{"sessions", "acquire", "validate", "close"},
+	},
+	{name: "java", command: javaCommand, cycleCalls: 3, blockCalls: []string{"sessions", "acquire", "close"}},
 }
 
 func goCommand(t *testing.T) []string {
@@ -106,7 +112,7 @@ func (e *env) scenarios() []scenario {
 		return all // the others have their own proxy or do not depend on one
 	}
 	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios(), fleetScenarios(), electScenarios(),
-		stopScenarios(), causeScenarios(), e.transportScenarios())
+		stopScenarios(), causeScenarios(), e.transportScenarios(), []scenario{{"round_trips", roundTrips}})
 }
 
 func runScenarios(t *testing.T, base env, scenarios []scenario) {

@@ -1,0 +1,35 @@
+//go:build integration && clients
+
+package contract
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/latchkey-db/latchkey/e2e/harness"
+)
+
+// roundTrips counts the requests of a block under a free lock. docs/design/clients.md says why each is needed.
+func roundTrips(e *env) {
+	// A stall of the machine adds a probe or a renewal, but never removes a request.
+	const tries = 5
+	m, want := e.connectMeter(), work{}
+	for _, method := range e.lang.blockCalls {
+		want[method]++
+	}
+	for range tries {
+		w := e.spawn("work", "holder", longTTL, "form=block")
+		m.take()
+		w.send("start")
+		w.token("acquired")
+		w.release()
+		got := m.take()
+		e.awaitQueue(harness.Promptly)
+		maps.DeleteFunc(got, func(kind string, _ int) bool { return slices.Contains([]string{dialWork, streamWork}, kind) })
+		if maps.Equal(got, want) {
+			return
+		}
+		e.Logf("the block took %v", got)
+	}
+	e.Fatalf("none of %d blocks took exactly the requests %v", tries, e.lang.blockCalls)
+}
