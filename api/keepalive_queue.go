@@ -104,8 +104,10 @@ func (q *renewalQueue) addUnsent(n int) {
 	q.unsent += n
 }
 
-// close releases the stream's share of the budget. All workers must have ended.
+// close releases the stream's share of the budget. All workers must have ended, but the reader may still run.
 func (q *renewalQueue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	for id := range q.renewing {
 		q.requests[id]++
 	}
