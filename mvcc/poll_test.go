@@ -24,7 +24,7 @@ func (p *manualPacer) Admit(bytes int) bool                 { return p.bytes+byt
 func (p *manualPacer) Charge(bytes, memory int)             { p.bytes, p.memory = p.bytes+bytes, p.memory+memory }
 func (p *manualPacer) Schedule(step func(bool) (int, bool)) { p.steps = append(p.steps, step) }
 func (p *manualPacer) Roomy() bool                          { return !p.small }
-func (p *manualPacer) Yield(bytes int) bool                 { return p.yield == nil || p.yield(bytes) }
+func (p *manualPacer) Yield(bytes int, _ func() bool) bool  { return p.yield == nil || p.yield(bytes) }
 func (p *manualPacer) Recheck()                             {}
 func (p *manualPacer) Taken()                               { p.untaken-- }
 

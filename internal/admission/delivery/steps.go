@@ -12,7 +12,7 @@ const (
 	// stepBytes is what a step takes from the events budget before its result is known.
 	stepBytes = copies * 2 * batchBytes
 	// largeBytes is the size above which only a few steps may read on at once. Steps that yield would otherwise all grow together.
-	largeBytes = 8 << 20
+	largeBytes = stepBytes
 )
 
 // Schedule runs a step after the stream's earlier ones, when it is the client's turn. See mvcc.Pacer.
@@ -25,17 +25,30 @@ func (s *Stream) Schedule(step func(small bool) (bytes int, ok bool)) {
 	}
 }
 
-// Yield gives the running step's turn to the waiting steps, and waits for the next one. It returns false if the stream has ended.
-func (s *Stream) Yield(bytes int) bool {
+// Yield gives the running step's turn to the waiting steps, and waits for the next one. See mvcc.Pacer.
+func (s *Stream) Yield(bytes int, wanted func() bool) bool {
 	s.turn.Release()
 	if bytes > largeBytes && !s.isLarge {
-		large, err := s.node.large.Acquire(s.life.Context(), 1)
-		if err != nil {
+		s.large, s.isLarge = s.awaitLarge(wanted)
+		if !s.isLarge {
 			return false
 		}
-		s.large, s.isLarge = large, true
 	}
 	return s.takeTurn()
+}
+
+// awaitLarge waits for the budget of large revisions, while the stream lasts and the revision is wanted.
+func (s *Stream) awaitLarge(wanted func() bool) (_ budget.Grant, ok bool) {
+	wait := s.await(s.node.large.Acquire, 1)
+	defer wait.abandon()
+	for wanted() {
+		select {
+		case <-s.recheck:
+		case grant, ok := <-wait.granted:
+			return grant, ok
+		}
+	}
+	return budget.Grant{}, false
 }
 
 // takeTurn waits for the history budget. It returns false if the stream has ended.
@@ -52,7 +65,7 @@ func (s *Stream) endTurn() {
 	s.isLarge = false
 }
 
-// Recheck retries the step that waits for memory, if there is one, as a small step.
+// Recheck retries the step that waits for memory, if there is one, as a small step. It also wakes a step that waits in Yield.
 func (s *Stream) Recheck() {
 	select {
 	case s.recheck <- struct{}{}:
@@ -93,7 +106,7 @@ func (s *Stream) nextStep() (step func(bool) (int, bool)) {
 // runStep runs a step and returns the size of its batches, and whether grant covers them. If memory is short it tries
 // a small step first, and waits for the budget only if the next revision is large.
 func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (bytes int, reserved bool) {
-	var wait memoryWait
+	var wait budgetWait
 	defer wait.abandon()
 	for s.takeTurn() {
 		if !reserved && !s.feed && s.Admit(batchBytes) {
@@ -105,7 +118,7 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 			return bytes, reserved
 		}
 		if wait.granted == nil {
-			wait = s.awaitMemory()
+			wait = s.await(s.node.acquire, stepBytes)
 		}
 		select {
 		case <-s.recheck: // the wait keeps its position in the budget's queue
@@ -118,26 +131,26 @@ func (s *Stream) runStep(step func(bool) (int, bool), grant *budget.Grant) (byte
 	return 0, false
 }
 
-// memoryWait is a step's request to the events budget. granted is closed after the grant, or after a cancellation.
-type memoryWait struct {
+// budgetWait is a step's request to a budget. granted is closed after the grant, or after a cancellation.
+type budgetWait struct {
 	granted chan budget.Grant
 	cancel  context.CancelFunc
 }
 
-func (s *Stream) awaitMemory() memoryWait {
+func (s *Stream) await(acquire func(context.Context, int64) (budget.Grant, error), n int64) budgetWait {
 	ctx, cancel := context.WithCancel(s.life.Context())
 	granted := make(chan budget.Grant, 1)
 	go func() {
 		defer close(granted)
-		if grant, err := s.node.acquire(ctx, stepBytes); err == nil {
+		if grant, err := acquire(ctx, n); err == nil {
 			granted <- grant
 		}
 	}()
-	return memoryWait{granted, cancel}
+	return budgetWait{granted, cancel}
 }
 
 // abandon ends the request, if there is one, and releases a grant that was not received.
-func (w *memoryWait) abandon() {
+func (w *budgetWait) abandon() {
 	if w.granted != nil {
 		w.cancel()
 		grant := <-w.granted

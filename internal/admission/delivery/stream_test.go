@@ -68,7 +68,7 @@ func TestLargeRevisionsDelayOnlyEachOther(t *testing.T) {
 		for i := range 3 {
 			s := open(t, n, fmt.Sprint("replay", i), nil)
 			s.Schedule(func(bool) (int, bool) {
-				for read := 1; read <= slices && s.Yield(read*batchBytes); read++ {
+				for read := 1; read <= slices && s.Yield(read*batchBytes, func() bool { return true }); read++ {
 					if read == largeBytes/batchBytes+1 && large.Add(1) > 1 {
 						t.Error("two steps read a large revision at once")
 					}
@@ -92,6 +92,29 @@ func TestLargeRevisionsDelayOnlyEachOther(t *testing.T) {
 		time.Sleep(3 * slices * slice)
 		if used := n.history.Usage().Used + n.large.Usage().Used; finished.Load() != 3 || used != 0 {
 			t.Errorf("%d steps finished, and %d grants are left", finished.Load(), used)
+		}
+	})
+}
+
+func TestRemovingAWatcherEndsItsWaitForALargeRevision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := NewNode(budget.NewSet(budget.Limits{CPU: 1}))
+		other, _ := n.large.TryAcquire(t.Context(), 1)
+		defer other.Release()
+		var removed, ended atomic.Bool
+		s := open(t, n, "replay", nil)
+		s.Schedule(func(bool) (int, bool) {
+			ended.Store(!s.Yield(largeBytes+1, func() bool { return !removed.Load() }))
+			return 0, true
+		})
+		for _, remove := range []bool{false, true} {
+			synctest.Wait()
+			removed.Store(remove)
+			s.Recheck()
+			synctest.Wait()
+			if ended.Load() != remove {
+				t.Errorf("removed %v, but ended %v", remove, ended.Load())
+			}
 		}
 	})
 }
