@@ -48,7 +48,10 @@ type item struct {
 // noCopy makes go vet report copies of the struct that contains it.
 type noCopy struct{}
 
-func (*noCopy) Lock()   {}
+// Lock does nothing.
+func (*noCopy) Lock() {}
+
+// Unlock does nothing.
 func (*noCopy) Unlock() {}
 
 const (

@@ -148,7 +148,7 @@ func (c *counter) operation(d protoreflect.MessageDescriptor, budget, depth int)
 // hasKey reports whether a comparison, range, put or deletion has a key. It does not look after a fault.
 func (c *counter) hasKey(d protoreflect.MessageDescriptor) (bool, error) {
 	if c.fault != nil {
-		return true, nil
+		return true, nil //nolint:nilerr // the caller reports the first fault after counting
 	}
 	keyed := false
 	err := c.from.fields(d, func(f protoreflect.FieldDescriptor, filled bool) error {
