@@ -16,8 +16,9 @@ import (
 const (
 	// room is by how many bytes the heap may grow between two collections.
 	room = 64 << 20
-	// Percents of the live heap by which it may grow: the least, Go's default, and the most.
+	// Percents of the live heap by which it may grow: the least, that for a large store, Go's default, and the most.
 	leastPercent   = 10
+	halfPercent    = 50
 	defaultPercent = 100
 	mostPercent    = 400
 )
@@ -76,11 +77,14 @@ func readHeap() heapReading {
 // of them. Steps keep it from changing each time.
 func percent(live, scanned uint64) int {
 	const step, fineStep = 25, 5
+	roomy := int(min(mostPercent, room*100/max(live, 1))) / step * step
 	if live <= room {
-		return int(min(mostPercent, room*100/max(live, 1))) / step * step
+		return roomy
 	}
-	// The part with pointers gets the same allowance as a small heap. It also stands for the objects that it points to.
-	return max(int(min(defaultPercent, mostPercent*scanned/live))/fineStep*fineStep, leastPercent)
+	// The part with pointers gets the same allowance as a small heap, because the collector also marks the objects that it
+	// points to. Only a heap that consists largely of such parts needs more than halfPercent.
+	most := max(roomy, halfPercent, int(min(defaultPercent, 2*scanned*100/live))/step*step)
+	return max(min(most, int(mostPercent*scanned/live)/fineStep*fineStep), leastPercent)
 }
 
 // heapShare is the part of a container's memory that the Go runtime may use. The rest is for
