@@ -125,4 +125,4 @@ func New(c Config) *Keyspace {
 func (k *Keyspace) Run(ctx context.Context) { k.Gate.follower.run(ctx, k.election) }
 
 // Metrics returns the histogram of request latencies.
-func (k *Keyspace) Metrics() prometheus.Collector { return k.times.seconds }
+func (k *Keyspace) Metrics() prometheus.Collector { return k.times }

@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -12,27 +13,59 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/latchkey-db/latchkey/keyspace/validate"
+	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
 
 // requestTimes is the latency histogram of requests.
-type requestTimes struct{ seconds *prometheus.HistogramVec }
+type requestTimes struct {
+	seconds *prometheus.HistogramVec
+	// refusals counts the failures in seconds that are the normal response to their request.
+	refusals prometheus.Counter
+}
 
 func newRequestTimes() requestTimes {
-	return requestTimes{prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Namespace: "etcd", Subsystem: "server", Name: "request_duration_seconds",
-		Help:    "Request latency in seconds, by type and success.",
-		Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
-	}, []string{"type", "success"})}
+	return requestTimes{
+		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Namespace: "etcd", Subsystem: "server", Name: "request_duration_seconds",
+			Help:    "Request latency in seconds, by type and success.",
+			Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
+		}, []string{"type", "success"}),
+		refusals: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "latchkey_request_refusals_total",
+			Help: "Unsuccessful requests whose caller lacked a permission or asked for a compacted revision.",
+		}),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (t requestTimes) Describe(descs chan<- *prometheus.Desc) {
+	t.seconds.Describe(descs)
+	t.refusals.Describe(descs)
+}
+
+// Collect implements prometheus.Collector.
+func (t requestTimes) Collect(metrics chan<- prometheus.Metric) {
+	t.seconds.Collect(metrics)
+	t.refusals.Collect(metrics)
 }
 
 func (t requestTimes) of(kind string, err error) prometheus.Observer {
 	return t.seconds.WithLabelValues(kind, strconv.FormatBool(err == nil))
 }
 
+// observe records a request. It counts a refusal first, and Collect reads the refusals last, so that no scrape takes a
+// refusal for another failure.
+func (t requestTimes) observe(kind string, seconds float64, err error) {
+	if err != nil && (Denied(err) || errors.Is(err, mvcc.ErrCompacted)) {
+		t.refusals.Inc()
+	}
+	t.of(kind, err).Observe(seconds)
+}
+
 // since records the latency of a request.
 func (t requestTimes) since(began time.Time, kind string, err error) {
-	t.of(kind, err).Observe(time.Since(began).Seconds())
+	t.observe(kind, time.Since(began).Seconds(), err)
 }
 
 // timed calls the router and records the latency.
@@ -55,7 +88,7 @@ func (k *Keyspace) timedWrite(ctx context.Context, b router.Batch) {
 		if w.Err == nil {
 			succeeded.Observe(took)
 		} else if Declined(w.Err) == "" {
-			k.times.of(kind, w.Err).Observe(took)
+			k.times.observe(kind, took, w.Err)
 		}
 	}
 }

@@ -368,6 +368,20 @@ func nodeDeeds() []deed {
 			_, err := pb.NewAuthClient(n.conn).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "u", Password: "p"})
 			return err
 		}, `latchkey_password_hashes_total etcd_debugging_auth_revision etcd_server_request_duration_seconds`},
+		{"read of a compacted revision", func(ctx context.Context, n *measuredNode) error {
+			kv := pb.NewKVClient(n.conn)
+			put, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k")})
+			if err != nil {
+				return err
+			}
+			if _, err := kv.Compact(ctx, &pb.CompactionRequest{Revision: put.GetHeader().GetRevision()}); err != nil {
+				return err
+			}
+			if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 1}); err == nil {
+				return errors.New("read a compacted revision")
+			}
+			return nil
+		}, `latchkey_request_refusals_total`},
 		{"impatience", abandon, `etcd_server_proposals_failed_total`},
 		// What a healthy node does not do.
 		{"slowness", func(_ context.Context, n *measuredNode) error {

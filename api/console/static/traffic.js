@@ -3,7 +3,7 @@
 /**
  * @typedef {object} Counts
  * @property {Map<number, number>} buckets the number of requests that took at most so many seconds
- * @property {number} failed
+ * @property {number} failed excludes refusals, which the console provokes when it probes permissions and history
  */
 /** @typedef {Counts & {from: number, to: number, seconds: number}} Interval seconds excludes gaps between from and to */
 
@@ -15,7 +15,7 @@ export const maxIntervals = 240;
  */
 function parse(metrics) {
   /** @type {Counts} */
-  const counts = { buckets: new Map(), failed: 0 };
+  const counts = { buckets: new Map(), failed: -Number(/^latchkey_request_refusals_total (\S+)$/m.exec(metrics)?.[1] ?? 0) };
   for (const [, labels = "", le, value] of metrics.matchAll(/^etcd_server_request_duration_seconds_bucket\{(.*),le="(.+)"\} (\S+)$/gm)) {
     if (labels.includes('type="Alarm"')) continue; // the console polls the alarms
     const bound = le === "+Inf" ? Infinity : Number(le);
@@ -83,6 +83,7 @@ export class Traffic {
     this.#last = { counts, at, started };
     // Counters of different processes are not comparable: the node restarted, or a load balancer chose another.
     if (!last || last.started !== started || total(counts) < total(last.counts) || at <= last.at) return;
+    counts.failed = Math.max(counts.failed, last.counts.failed); // a scrape can have a refusal before it has the request
     if (this.intervals.length === maxIntervals) this.#mergeShortestPair();
     this.intervals.push({ ...combine(counts, -1, last.counts), from: last.at, to: at, seconds: (at - last.at) / 1000 });
   }
