@@ -5,22 +5,35 @@ import { byId, h, render } from "./dom.js";
 import { duration, number } from "./format.js";
 import { resultView } from "./parts.js";
 import { Poller } from "./poll.js";
+import { linearScale, logScale } from "./scale.js";
 import { latencyMs, total, Traffic } from "./traffic.js";
 
 /** @import { Child } from "./dom.js" */
+/** @import { Scale } from "./scale.js" */
 /** @import { Interval } from "./traffic.js" */
 /** @typedef {{name: string, color: string, value: (interval: Interval) => number | undefined}} Series */
+/** @typedef {{title: string, format: (value: number) => string, scale: (values: number[]) => Scale, series: Series[]}} Plot */
 
-/** @type {Series[]} */
-const rates = [
-  { name: "All", color: "--heat", value: (interval) => total(interval) / interval.seconds },
-  { name: "Failed", color: "--bad", value: (interval) => interval.failed / interval.seconds },
-];
-/** @type {Series[]} */
-const latencies = [
-  { name: "p99", color: "--heat", value: (interval) => latencyMs(interval, 0.99) },
-  { name: "Median", color: "--accent", value: (interval) => latencyMs(interval, 0.5) },
-];
+/** @type {Plot} */
+const rate = {
+  title: "Rate",
+  format: (perSecond) => `${number(perSecond)}/s`,
+  scale: linearScale,
+  series: [
+    { name: "All", color: "--heat", value: (interval) => total(interval) / interval.seconds },
+    { name: "Failed", color: "--bad", value: (interval) => interval.failed / interval.seconds },
+  ],
+};
+/** @type {Plot} */
+const latency = {
+  title: "Latency",
+  format: (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`),
+  scale: logScale,
+  series: [
+    { name: "p99", color: "--heat", value: (interval) => latencyMs(interval, 0.99) },
+    { name: "Median", color: "--accent", value: (interval) => latencyMs(interval, 0.5) },
+  ],
+};
 
 const traffic = new Traffic();
 
@@ -47,34 +60,35 @@ async function load(signal) {
  * @returns {Child[]}
  */
 function view(intervals) {
-  return [h("div", { class: "plots" }, plot("Rate", "/s", rates, intervals), plot("Latency", " ms", latencies, intervals))];
+  return [h("div", { class: "plots" }, plot(rate, intervals), plot(latency, intervals))];
 }
 
 /**
  * Draws each series as an area in front of the previous one.
- * @param {string} title
- * @param {string} unit
- * @param {Series[]} series
+ * @param {Plot} kind
  * @param {Interval[]} intervals
  * @returns {HTMLElement}
  */
-function plot(title, unit, series, intervals) {
+function plot({ title, format, scale, series }, intervals) {
   const [first] = intervals;
   const last = intervals.at(-1);
   if (!first || !last) return h("p", { class: "empty" }, `${title}: waiting for a second sample…`);
-  const peak = Math.max(...series.flatMap(({ value }) => intervals.map((interval) => value(interval) ?? 0)));
+  const highest = intervals.map((interval) => Math.max(...series.map(({ value }) => value(interval) ?? 0)));
+  const peak = Math.max(...highest);
+  const { ticks, height } = scale(highest);
   /** @type {(value: number | undefined) => string} */
-  const label = (value) => (value === undefined ? "–" : number(value) + unit);
+  const label = (value) => (value === undefined ? "–" : format(value));
   /** @type {(time: number, value: number | undefined) => string} */
-  const point = (time, value) => `${(100 * (time - first.from)) / (last.to - first.from)}% ${value ? 100 - (100 * value) / peak : 100}%`;
+  const point = (time, value) => `${(100 * (time - first.from)) / (last.to - first.from)}% ${100 - 100 * height(value ?? 0)}%`;
   const areas = series.map(({ color, value }) => {
     const outline = intervals.flatMap((i) => [point(i.from, 0), point(i.from, value(i)), point(i.to, value(i)), point(i.to, 0)]);
     return h("div", { style: `background: var(${color}); clip-path: polygon(${outline.join()})` });
   });
   return h("section", { "aria-label": title },
     h("div", { class: "title" },
-      h("h3", {}, `${title} · peak ${label(peak)}`),
+      h("h3", {}, title, peak ? ` · peak ${format(peak)}` : " · no requests"),
       ...series.map(({ name, color, value }) => h("span", { class: "series", style: `border-color: var(${color})` }, `${name} ${label(value(last))}`))),
-    h("div", { class: "plot", role: "img", "aria-label": `${title} over ${duration(last.to - first.from)}` }, ...areas),
-    h("div", { class: "title muted" }, ...[first.from, last.to].map((time) => h("span", {}, new Date(time).toLocaleTimeString()))));
+    h("div", { class: "plot", role: "img", "aria-label": `${title} over ${duration(last.to - first.from)}` },
+      ...areas, h("div", { class: "axis" }, ...ticks.map((tick) => h("div", {}, h("span", {}, format(tick)))))),
+    h("div", { class: "title muted times" }, ...[first.from, last.to].map((time) => h("span", {}, new Date(time).toLocaleTimeString()))));
 }
