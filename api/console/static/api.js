@@ -46,7 +46,7 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{live: Ranking, history: Ranking, writes: Ranking, users: Ranking, window_seconds: number, warnings: string[]}} Usage */
 /** @typedef {{text: string, remedy: string}} Finding */
 /** @typedef {{member_id: string, zone?: string, responded: boolean, version?: string, free_bytes?: number}} CheckedMember */
-/** @typedef {{ok: boolean, node: string, problems: Finding[], warnings: Finding[], members: CheckedMember[], backups_scheduled: boolean, backup_age_seconds?: number}} Check */
+/** @typedef {{ok: boolean, node: string, stale: boolean, problems: Finding[], warnings: Finding[], members: CheckedMember[], backups_scheduled: boolean, backup_age_seconds?: number}} Check */
 /** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */
 
 // This exceeds the server's default request timeout, so that the server's own error usually arrives first.
@@ -88,7 +88,9 @@ function errorOf(status, body) {
     const parsed = JSON.parse(body);
     message = String(parsed.error ?? parsed.message ?? message);
   } catch {
-    // Proxies and the access checks respond in plain text.
+    // Proxies and the access checks respond in plain text, or with a page.
+    if (status === 502 || status === 504) return new ApiError("unreachable", status, `a proxy reported HTTP status ${status}`);
+    if (message.startsWith("<")) message = `HTTP status ${status}`;
   }
   // etcd's gateway reports a missing or outdated token as 400.
   if (status === 401 || /^etcdserver: (user name is empty|revision of auth store is old)$/.test(message)) {

@@ -1,24 +1,42 @@
-// Shows the findings of the server's check. The console does not evaluate the cluster's health itself.
+// Shows the findings of the server's check. The console only decides whether they are still current.
 
 import { h } from "./dom.js";
 import { count, visible } from "./format.js";
 import { badge, notice } from "./parts.js";
 
-/** @import { Check, Finding } from "./api.js" */
+/** @import { Check, Finding, Status } from "./api.js" */
 /** @import { Child } from "./dom.js" */
 /** @import { Tone } from "./parts.js" */
 /** @import { Result } from "./poll.js" */
+/** @typedef {Result<Check> & {leaderless?: boolean}} Health leaderless is set if the check does not know yet that the node has no leader */
 
 // Outside the cluster page, more problems would push the content off the screen.
 const briefProblems = 3;
 
 /**
- * @param {Result<Check>} result
+ * Combines the check with the node's status, so that an outdated result does not pass for the present health.
+ * A check can wait many seconds for a quorum, but the node reports its status at once.
+ * @param {Result<Check>} check
+ * @param {Result<{status: Status}>} node
+ * @returns {Health}
+ */
+export function currentHealth(check, node) {
+  if (node.error?.kind === "unreachable") return { error: node.error };
+  if (node.data && !node.error && !node.data.status.leader && (check.error || !check.data?.stale)) return { leaderless: true };
+  if (check.error) return { error: check.error };
+  const overdue = check.overdue || node.overdue;
+  return overdue && check.data?.ok ? { overdue } : { ...check, overdue };
+}
+
+/**
+ * @param {Health} health
  * @returns {{tone: Tone, title: string, detail: string}}
  */
-export function headline({ data, error }) {
+export function headline({ data, error, overdue, leaderless }) {
+  if (leaderless) return { tone: "bad", title: "No leader", detail: "An election is running, or this node cannot reach a quorum" };
   if (error?.kind === "denied") return { tone: "plain", title: "Health not checked", detail: "The check needs the root role" };
   if (error) return { tone: "bad", title: error.kind === "unreachable" ? "Node unreachable" : "Health unknown", detail: error.message };
+  if (!data && overdue) return { tone: "warn", title: "Health unknown", detail: "The check is taking longer than usual" };
   if (!data) return { tone: "plain", title: "Checking…", detail: "Waiting for the members" };
   const warnings = count(data.warnings.length, "warning");
   const detail = `${count(data.problems.length, "problem")}, ${warnings} · checked by ${visible(data.node)}`;
@@ -27,11 +45,11 @@ export function headline({ data, error }) {
 }
 
 /**
- * @param {Result<Check>} result
+ * @param {Health} health
  * @returns {HTMLElement}
  */
-export function healthBadge(result) {
-  const { tone, title } = headline(result);
+export function healthBadge(health) {
+  const { tone, title } = headline(health);
   return badge(tone, title);
 }
 

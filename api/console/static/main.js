@@ -4,14 +4,14 @@ import { getCheck } from "./api.js";
 import { showBudgets } from "./budgets.js";
 import { byId, render } from "./dom.js";
 import { visibleName } from "./format.js";
-import { findings, healthBadge } from "./health.js";
+import { currentHealth, findings, healthBadge } from "./health.js";
 import { focusList, focusSearch, showList } from "./list.js";
 import { showLock } from "./lock.js";
 import { askForLogin } from "./login.js";
 import { loadOverview, overview, statusErrors } from "./overview.js";
 import { notice, resultView, userText } from "./parts.js";
 import { plots } from "./plots.js";
-import { Poller, setPaused } from "./poll.js";
+import { hurry, Poller, setPaused } from "./poll.js";
 import { closeRelease } from "./release.js";
 import { currentRoute, locksUrl } from "./route.js";
 import { currentLogin, sessionEvents, setLogin } from "./session.js";
@@ -28,17 +28,26 @@ const logoutButton = byId("logout", HTMLButtonElement);
 /** Undefined while the login form is shown. @type {Route | undefined} */
 let shown;
 let paused = false;
+/** Whether the node's last status request found no leader, or had no response. */
+let troubled = false;
 
-const status = new Poller({ load: loadOverview, show: showHealth, intervalMs: 3000, ignoresPause: true });
+const status = new Poller({ load: loadOverview, show: showStatus, intervalMs: 1000, maxPauseMs: 3000, ignoresPause: true });
 // A slow check is waiting for a silent member, which is no reason to back off. The node limits how often it checks.
 const check = new Poller({ load: getCheck, show: showHealth, intervalMs: 3000, maxPauseMs: 3000, ignoresPause: true });
 /** These run on every page. */
 const pollers = [status, check, plots];
 
+function showStatus() {
+  const { data, error, overdue } = status.result;
+  const before = troubled;
+  troubled = Boolean(error || overdue || (data && !data.status.leader));
+  showHealth();
+  // A view that refreshes rarely would look current until its next request.
+  if (troubled !== before) hurry();
+}
+
 function showHealth() {
-  // An outdated result must not pass for the present health.
-  const error = status.result.error?.kind === "unreachable" ? status.result.error : check.result.error;
-  const health = error ? { error } : check.result;
+  const health = currentHealth(check.result, status.result);
   render(byId("health", HTMLElement), healthBadge(health));
   render(byId("banners", HTMLElement), ...(health.data ? findings(health.data, shown?.page === "cluster") : statusErrors(status.result)),
     paused && notice("warn", "Updates are paused.", "Locks, shards and budgets may have changed since they were loaded."));

@@ -8,6 +8,7 @@ import { badge, notice, table, userText } from "./parts.js";
 
 /** @import { Alarm, Check, CheckedMember, Member, Status } from "./api.js" */
 /** @import { Child } from "./dom.js" */
+/** @import { Health } from "./health.js" */
 /** @import { Result } from "./poll.js" */
 /** @typedef {{status: Status, alarms: Alarm[], members: Member[]}} Overview */
 
@@ -34,7 +35,7 @@ export function statusErrors({ data, error }) {
 
 /**
  * @param {Overview} data
- * @param {Result<Check>} check
+ * @param {Health} check
  * @returns {Child[]}
  */
 export function overview(data, check) {
@@ -45,7 +46,7 @@ export function overview(data, check) {
       quotaTile(data.status),
       alarmsTile(data),
       backupTile(check.data)),
-    h("section", { class: "card" }, h("h2", {}, "Members"), membersTable(data, check.data)),
+    h("section", { class: "card" }, h("h2", {}, "Members"), membersTable(data, check)),
   ];
 }
 
@@ -108,10 +109,10 @@ function memberState(member, checked) {
 
 /**
  * @param {Overview} data
- * @param {Check | undefined} check
+ * @param {Health} health
  * @returns {HTMLElement}
  */
-function membersTable({ status, members }, check) {
+function membersTable({ status, members }, { data: check, overdue }) {
   const columns = [
     { title: "Name" }, { title: "State" }, { title: "Role" }, { title: "Zone" }, { title: "Version" }, { title: "Free space", class: "number" },
     { title: "ID", class: "mono" }, { title: "Client URLs", class: "mono" },
@@ -122,7 +123,7 @@ function membersTable({ status, members }, check) {
       key: member.ID,
       cells: [
         h("span", {}, userText(member.name ?? "–"), member.ID === status.header.member_id && h("span", { class: "muted" }, " (this node)")),
-        memberState(member, checked),
+        memberState(member, overdue ? undefined : checked),
         member.ID === status.leader ? "Leader" : member.isLearner ? "Learner" : "Voter",
         userText(checked?.zone ?? "–"),
         userText(checked?.version ?? "–"),

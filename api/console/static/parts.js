@@ -88,16 +88,16 @@ const failureTitles = {
 };
 
 /**
- * Shows a poller's data, with its loading and error states. Data that could not be refreshed stays, marked as outdated.
+ * Shows a poller's data, with its loading and error states. Data that was not refreshed in time stays, marked as outdated.
  * @template T
  * @param {Result<T>} result
  * @param {(data: T) => Child[]} view
  * @returns {Child[]}
  */
-export function resultView({ data, at, error }, view) {
+export function resultView({ data, at, error, overdue }, view) {
+  const age = at && ` The data below is from ${at.toLocaleTimeString()} and may be outdated.`;
   return [
-    error && notice("bad", failureTitles[error.kind], `Retrying after this error: ${error.message}.`,
-      at && ` The data below is from ${at.toLocaleTimeString()} and may be outdated.`),
-    data ? h("div", { "data-key": "data", class: error && "outdated" }, ...view(data)) : !error && h("p", { class: "empty" }, "Loading…"),
+    error ? notice("bad", failureTitles[error.kind], `Retrying after this error: ${error.message}.`, age) : overdue && age && notice("warn", "Waiting for the node.", age),
+    data ? h("div", { "data-key": "data", class: (error || overdue) && "outdated" }, ...view(data)) : !error && h("p", { class: "empty" }, "Loading…"),
   ];
 }

@@ -8,6 +8,7 @@ import { ApiError } from "./api.js";
  * @property {T} [data] the last successful response
  * @property {Date} [at] when data arrived
  * @property {ApiError} [error] set if the last request failed
+ * @property {boolean} [overdue] set while a newer response should have arrived
  */
 
 // After two slow responses the pause grows, so that one view keeps the node busy for about a tenth of the
@@ -15,11 +16,24 @@ import { ApiError } from "./api.js";
 const pausePerBusyTime = 9;
 const maxPauseMs = 15_000;
 
+// A response is overdue after this time, or after twice its usual time. The request itself may wait much longer.
+const minPatienceMs = 2500;
+// Data that is already old when a request starts, as in a tab that was hidden, gets this time to be replaced without a flicker.
+const graceMs = 300;
+
 let paused = false;
+/** Emits "hurry" to end the pause of every poller. */
+const events = new EventTarget();
 
 /** @param {boolean} value */
 export function setPaused(value) {
   paused = value;
+  hurry();
+}
+
+/** Makes every poller that is between two requests send the next one now. */
+export function hurry() {
+  events.dispatchEvent(new Event("hurry"));
 }
 
 /** @template T */
@@ -28,8 +42,13 @@ export class Poller {
   result = {};
   /** @type {AbortController | undefined} */
   #request;
+  #inFlight = false;
+  /** Starts the next request, or marks the one in flight as overdue. */
   #timer = 0;
   #lastBusyMs = 0;
+  #patienceMs = minPatienceMs;
+  /** When the result becomes overdue, by the wall clock, which also runs while the computer sleeps. */
+  #freshUntil = 0;
   #options;
 
   /** @param {{load: (signal: AbortSignal) => Promise<T>, show: (result: Result<T>) => void, intervalMs: number, ignoresPause?: boolean, maxPauseMs?: number}} options */
@@ -38,11 +57,15 @@ export class Poller {
     document.addEventListener("visibilitychange", () => {
       if (this.#due()) this.refresh();
     });
+    events.addEventListener("hurry", () => {
+      if (this.#due() && !this.#inFlight) this.refresh();
+    });
   }
 
   /** Discards the result and starts polling. */
   start() {
     this.stop();
+    this.#freshUntil = Infinity;
     void this.#poll();
   }
 
@@ -79,19 +102,27 @@ export class Poller {
     this.#cancel();
     const { signal } = (this.#request = new AbortController());
     const begin = performance.now();
+    this.#inFlight = true;
+    const overdueInMs = Math.min(Math.max(this.#freshUntil - Date.now(), graceMs), this.#patienceMs);
+    this.#timer = setTimeout(() => this.#publish({ ...this.result, overdue: true }), overdueInMs);
     let pauseMs = this.#options.intervalMs;
     /** @type {Result<T>} */
     let result;
     try {
       result = { data: await this.#options.load(signal), at: new Date() };
       const busyMs = performance.now() - begin;
-      pauseMs = Math.max(pauseMs, Math.min(Math.min(busyMs, this.#lastBusyMs) * pausePerBusyTime, this.#options.maxPauseMs ?? maxPauseMs));
+      const usualMs = Math.min(busyMs, this.#lastBusyMs);
+      pauseMs = Math.max(pauseMs, Math.min(usualMs * pausePerBusyTime, this.#options.maxPauseMs ?? maxPauseMs));
+      this.#patienceMs = Math.max(minPatienceMs, 2 * usualMs);
       this.#lastBusyMs = busyMs;
     } catch (thrown) {
       const error = ApiError.from(thrown);
       result = error.kind === "denied" ? { error } : { ...this.result, error };
     }
     if (signal.aborted) return;
+    clearTimeout(this.#timer);
+    this.#inFlight = false;
+    this.#freshUntil = Date.now() + pauseMs + this.#patienceMs;
     this.#schedule(pauseMs);
     this.#publish(result);
   }
