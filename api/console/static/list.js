@@ -96,7 +96,7 @@ function locksTable(locks) {
       cells: [
         h("a", { href: locksUrl({ lock: name }), "aria-current": current }, userText(name)),
         first
-          ? h("span", { class: "clamp" }, client(first), holders.length > 1 && h("span", { class: "muted" }, ` +${number(holders.length - 1)}`))
+          ? client(first, holders.length > 1 && h("span", { class: "muted" }, ` +${number(holders.length - 1)}`))
           : badge("plain", minimum ? "Minimum hold" : delayed ? "Lock delay" : "None"),
         first?.since_epoch_ms ? `${duration(first.waited_ms)} ago` : "–",
         waiters ? badge("warn", number(waiters)) : h("span", { class: "muted zero" }, "0"),

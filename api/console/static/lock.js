@@ -5,7 +5,7 @@ import { byId, h, render } from "./dom.js";
 import { count, duration, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { refreshList } from "./list.js";
-import { badge, client, empty, fact, notice, resultView, table, userText } from "./parts.js";
+import { badge, client, clientName, empty, fact, notice, resultView, table, userLines, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { confirmRelease } from "./release.js";
 
@@ -106,11 +106,10 @@ function entryView(kind, entry, index) {
   const holds = kind === "holder";
   const token = entry.fencing_token;
   const action = holds ? "Force-release" : "Remove";
-  const owner = entry.client_id ? userText(entry.client_id) : client(entry); // the full metadata follows
   return h("li", { "data-key": token },
     h("div", { class: "title" },
       !holds && h("span", { class: "position" }, number(index + 1)),
-      h("span", { class: "client" }, owner, " ",
+      h("span", { class: "client" }, clientName(entry), " ",
         entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared")),
       h("button", {
         type: "button", class: "danger", "aria-label": `${action} ${visible(entry.client_id) || `token ${token}`}`,
@@ -123,7 +122,7 @@ function entryView(kind, entry, index) {
       fact("Token", token),
       entry.holds > 1 && fact("Holds", number(entry.holds)),
       fact("Session", entry.session_id)),
-    entry.metadata !== undefined && h("p", { class: "metadata" }, h("bdi", {}, entry.metadata.split(/\r?\n/).map(visible).join("\n"))));
+    entry.metadata !== undefined && h("p", { class: "metadata" }, userLines(entry.metadata)));
 }
 
 /**

@@ -1,7 +1,7 @@
 // Pieces of markup that several views share.
 
 import { h } from "./dom.js";
-import { visibleName } from "./format.js";
+import { visible, visibleName } from "./format.js";
 
 /** @import { Entry, Failure } from "./api.js" */
 /** @import { Child } from "./dom.js" */
@@ -18,13 +18,34 @@ export function userText(text) {
 }
 
 /**
- * Names an entry's owner by its metadata and client ID, or by its session if it has neither.
+ * Names an entry's owner.
  * @param {Entry} entry
  * @returns {HTMLElement}
  */
-export function client({ client_id: id, metadata, session_id: session }) {
-  if (!metadata) return id ? userText(id) : h("span", { class: "muted" }, `session ${session}`);
-  return h("span", {}, userText(metadata.replace(/^(.{60}).+/su, "$1…")), Boolean(id) && h("span", { class: "muted" }, " · ", userText(id)));
+export function clientName({ client_id: id, session_id: session }) {
+  return id ? userText(id) : h("span", { class: "muted" }, `session ${session}`);
+}
+
+/**
+ * Shows text that a client has sent, with its line breaks.
+ * @param {string} text
+ * @returns {HTMLElement}
+ */
+export function userLines(text) {
+  return h("bdi", {}, text.split(/\r?\n/).map(visible).join("\n"));
+}
+
+/**
+ * Describes an entry's owner in a table, by its name and its metadata.
+ * @param {Entry} entry
+ * @param {Child} [suffix] follows the name
+ * @returns {HTMLElement}
+ */
+export function client(entry, suffix) {
+  return h("div", {},
+    h("div", { class: "name" }, clientName(entry), suffix),
+    entry.metadata ? " " : undefined,
+    entry.metadata && h("div", { class: "note muted" }, userLines(entry.metadata)));
 }
 
 /**

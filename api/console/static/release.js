@@ -2,7 +2,7 @@
 
 import { ApiError, forceRelease } from "./api.js";
 import { byId, render } from "./dom.js";
-import { client, fact, userText } from "./parts.js";
+import { clientName, fact, userLines, userText } from "./parts.js";
 
 /** @import { Entry } from "./api.js" */
 /** @typedef {{kind: "holder" | "waiter" | "delay" | "minimum", name: string, token: string, entry?: Entry}} Target */
@@ -51,11 +51,15 @@ let pending;
  */
 export function confirmRelease(target, done) {
   pending = { target, done };
-  const text = texts[target.kind];
+  const { kind, name, token, entry } = target;
+  const text = texts[kind];
   render(byId("release-title", HTMLElement), text.title);
   render(byId("release-warning", HTMLElement), text.warning);
   render(byId("release-target", HTMLElement),
-    fact("Lock", userText(target.name)), target.entry && fact("Client", client(target.entry)), fact("Token", target.token));
+    fact("Lock", userText(name)),
+    entry && fact("Client", clientName(entry)),
+    entry?.metadata && fact("Metadata", userLines(entry.metadata)),
+    fact("Token", token));
   render(submit, text.action);
   render(problem);
   submit.disabled = false;
