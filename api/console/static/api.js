@@ -228,7 +228,7 @@ export function authenticate(name, password) {
 }
 
 /**
- * Returns the key prefixes that a user's roles may read.
+ * Returns the key prefixes that a user's roles may read. The empty prefix stands for all keys.
  * @param {string} name
  * @param {AbortSignal} signal
  * @returns {Promise<string[]>}
@@ -236,12 +236,15 @@ export function authenticate(name, password) {
 export async function readablePrefixes(name, signal) {
   /** @type {{roles?: string[]}} */
   const user = await call("v3/auth/user/get", signal, { name });
+  if (user.roles?.includes("root")) return [""];
   /** @type {{perm?: {permType?: string, key?: string, range_end?: string}[]}[]} */
   const roles = await Promise.all((user.roles ?? []).map((role) => call("v3/auth/role/get", signal, { role })));
   const prefixes = roles.flatMap((role) => role.perm ?? []).flatMap(({ permType, key = "", range_end = "" }) => {
     const start = atob(key);
     const prefixEnd = start.slice(0, -1) + String.fromCharCode(start.charCodeAt(start.length - 1) + 1);
-    if (permType === "WRITE" || atob(range_end) < prefixEnd) return [];
+    const unbounded = atob(range_end) === "\0";
+    if (permType === "WRITE" || (!unbounded && atob(range_end) < prefixEnd)) return [];
+    if (unbounded && start === "\0") return [""];
     return [new TextDecoder().decode(Uint8Array.from(start, (c) => c.charCodeAt(0)))];
   });
   return [...new Set(prefixes)].sort();

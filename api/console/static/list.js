@@ -27,14 +27,15 @@ let shown;
 let cursors = [];
 /** Nonzero while typed text has not reached the URL. */
 let typingTimer = 0;
+/** Whether the console may choose a prefix for the user, who has not searched since following a link to this view. */
+let landing = false;
 
 const poller = new Poller({ load, show, intervalMs: 2000 });
 const permissions = new Poller({
   load: (signal) => readablePrefixes(currentLogin()?.name ?? "", signal),
-  show: () => render(root, ...view(poller.result)),
+  show: () => show(poller.result),
   intervalMs: 10_000,
 });
-let denied = false;
 
 /**
  * @param {AbortSignal} signal
@@ -47,30 +48,38 @@ function load(signal) {
 
 /** @param {Result<Page>} result */
 function show(result) {
-  if (denied !== (result.error?.kind === "denied")) {
-    denied = !denied;
-    if (denied) permissions.start();
-    else permissions.stop();
+  const denied = result.error?.kind === "denied";
+  const [home] = permissions.result.data ?? [];
+  if (denied && landing && !shown?.prefix && home) {
+    landing = false;
+    location.replace(locksUrl({ prefix: home }));
+    return;
   }
-  render(root, ...view(result));
+  render(root, prefixChoices(), ...(denied ? [deniedView()] : resultView(result, pageView)));
 }
 
 /**
- * @param {Result<Page>} result
+ * @param {Page} page
  * @returns {Child[]}
  */
-function view(result) {
-  if (denied) return [deniedView()];
-  return resultView(result, (page) => [page.locks.length ? locksTable(page.locks) : emptyView(), pager(page, result.at)]);
+function pageView(page) {
+  return [page.locks.length ? locksTable(page.locks) : emptyView(), pager(page, poller.result.at)];
+}
+
+/** @returns {Child} the links to the prefixes of a user who may not read all locks */
+function prefixChoices() {
+  const prefixes = permissions.result.data ?? [];
+  return prefixes.length > 0 && !prefixes.includes("") && h("p", { class: "choices", "data-key": "choices" },
+    h("span", { class: "muted" }, "Your prefixes:"),
+    ...prefixes.map((prefix) => h("a", { href: locksUrl({ prefix }), "data-key": prefix, "aria-current": prefix === shown?.prefix }, userText(prefix))));
 }
 
 /** @returns {HTMLElement} */
 function deniedView() {
-  const prefixes = permissions.result.data ?? [];
-  const title = shown?.prefix ? "You may not list the locks with this prefix" : "You may not list all locks";
-  if (!prefixes.length) return empty(title, "Search for a prefix that your roles may read, or ask an administrator for read permission.");
-  return empty(title, "Your roles may read these prefixes:",
-    h("span", { class: "choices" }, ...prefixes.map((prefix) => h("a", { href: locksUrl({ prefix }) }, userText(prefix)))));
+  const { data, error } = permissions.result;
+  if (!data && !error) return h("p", { class: "empty" }, "Loading…");
+  return empty(shown?.prefix ? "You may not list the locks with this prefix" : "You may not list all locks",
+    data?.length ? "Choose one of your prefixes." : "Search for a prefix that your roles may read, or ask an administrator for read permission.");
 }
 
 /** @returns {HTMLElement} */
@@ -132,6 +141,7 @@ function cancelTyping() {
 
 function search() {
   cancelTyping();
+  landing = false;
   location.replace(locksUrl({
     prefix: unescaped(prefixInput.value), holder: unescaped(holderInput.value), sort: sortInput.value === "name" ? "name" : "waiters",
   }));
@@ -150,9 +160,14 @@ function fill(input, text) {
 export function showList(route) {
   const before = shown;
   shown = route;
+  if (route && !before && currentLogin()) permissions.start();
+  // Only typing empties the search on purpose. The link in the header and the Back button do not.
+  if (!before || route?.prefix !== unescaped(prefixInput.value)) landing = !typingTimer;
   if (!route) {
     cancelTyping();
     poller.stop();
+    permissions.stop();
+    byId("search", HTMLFormElement).reset();
   } else if (route.prefix !== before?.prefix || route.holder !== before.holder || route.sort !== before.sort) {
     if (!typingTimer) {
       fill(prefixInput, route.prefix);
@@ -192,7 +207,7 @@ for (const input of [prefixInput, holderInput]) {
 sortInput.addEventListener("change", search);
 byId("list-pane", HTMLElement).addEventListener("keydown", (event) => {
   if (event.key !== "ArrowDown" && event.key !== "ArrowUp") return;
-  const stops = [prefixInput, ...root.querySelectorAll("a")];
+  const stops = [prefixInput, ...root.querySelectorAll("td a")].filter((stop) => stop instanceof HTMLElement);
   const at = stops.findIndex((stop) => stop === (event.target === holderInput ? prefixInput : event.target));
   if (at < 0) return;
   event.preventDefault();

@@ -41,6 +41,7 @@ export function askForLogin(hint, done) {
       password.focus();
     } else {
       form.hidden = true;
+      form.reset();
       quorum.stop();
       done();
     }

@@ -13,10 +13,10 @@ import { notice, resultView, userText } from "./parts.js";
 import { plots } from "./plots.js";
 import { hurry, Poller, setPaused } from "./poll.js";
 import { closeRelease } from "./release.js";
-import { currentRoute, locksUrl } from "./route.js";
+import { claimRoute, currentRoute, locksUrl, resetRoute } from "./route.js";
 import { currentLogin, sessionEvents, setLogin } from "./session.js";
 import { showShards } from "./shards.js";
-import { showUsage } from "./usage.js";
+import { resetUsage, showUsage } from "./usage.js";
 
 /** @import { Route } from "./route.js" */
 
@@ -75,20 +75,28 @@ function show(route) {
   document.title = `${visibleName(locks?.lock ?? "") || (route ? titles[route.page] : "Log in")} · Latchkey`;
 }
 
+function showCurrent() {
+  const login = currentLogin();
+  if (login) claimRoute(login.name);
+  show(currentRoute());
+}
+
 function enter() {
   const login = currentLogin();
   render(byId("user", HTMLElement), login && userText(login.name));
   logoutButton.hidden = !login;
   for (const poller of pollers) poller.start();
-  show(currentRoute());
+  showCurrent();
 }
 
 /** @param {string} hint */
 function leave(hint) {
   setLogin(undefined);
-  pause(false);
   for (const poller of pollers) poller.stop();
   show(undefined);
+  pause(false);
+  resetUsage();
+  render(byId("user", HTMLElement));
   askForLogin(hint, enter);
 }
 
@@ -107,11 +115,14 @@ function closeLock() {
 sessionEvents.addEventListener("rejected", () => {
   if (shown) leave(currentLogin() ? "Your login has expired. Log in again to continue." : "This cluster requires a user and a password.");
 });
-logoutButton.addEventListener("click", () => leave("You have logged out."));
+logoutButton.addEventListener("click", () => {
+  resetRoute();
+  leave("You have logged out.");
+});
 pauseButton.addEventListener("click", () => pause(!paused));
 byId("lock-close", HTMLButtonElement).addEventListener("click", closeLock);
 window.addEventListener("hashchange", () => {
-  if (shown) show(currentRoute());
+  if (shown) showCurrent();
 });
 document.addEventListener("keydown", (event) => {
   const { target, key } = event;

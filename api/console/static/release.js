@@ -70,7 +70,9 @@ export function confirmRelease(target, done) {
 
 export function closeRelease() {
   dialog.close();
-  render(byId("release-target", HTMLElement)); // the next user of this tab may not be allowed to read it
+  // The next user of this tab may not be allowed to read these.
+  render(byId("release-target", HTMLElement));
+  reason.value = "";
 }
 
 /**

@@ -16,6 +16,21 @@ export function currentRoute() {
   };
 }
 
+/** Replaces the current entry of the tab's history with the start page. */
+export function resetRoute() {
+  history.replaceState(null, "", "#/locks");
+}
+
+/**
+ * Marks the current entry of the tab's history as a user's own. If it belongs to another user, it is reset first, so
+ * that neither a login nor the Back button shows that user's search. A link that was just opened has no owner.
+ * @param {string} user
+ */
+export function claimRoute(user) {
+  if ((history.state?.user ?? user) !== user) resetRoute();
+  history.replaceState({ user }, "");
+}
+
 /**
  * Returns the URL of the locks page with some of its state changed.
  * @param {Partial<Route>} change

@@ -101,6 +101,11 @@ export function showUsage(under) {
   else void scan();
 }
 
+/** Restores the default period and ranking. */
+export function resetUsage() {
+  for (const option of [...period.options, ...order.options]) option.selected = option.defaultSelected;
+}
+
 period.addEventListener("change", scan);
 order.addEventListener("change", scan);
 byId("usage-scan", HTMLButtonElement).addEventListener("click", scan);
