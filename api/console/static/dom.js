@@ -46,15 +46,34 @@ function setAttribute(element, name, value) {
 
 /**
  * Replaces an element's content. It reuses nodes, so that focus and text selection survive a refresh.
+ * If the focused element disappears, the focus moves to a neighboring row, or else to the section's heading.
  * @param {HTMLElement} parent
  * @param {...Child} children
  */
 export function render(parent, ...children) {
   const focused = document.activeElement;
+  const candidates = focused && parent.contains(focused) ? [focused, ...successors(focused)] : [];
   patchChildren(parent, h("div", {}, ...children));
-  if (focused instanceof HTMLElement && focused !== document.activeElement && focused.isConnected) {
-    focused.focus({ preventScroll: true }); // moving a node blurs it
-  }
+  // Even an element that remains needs the focus again, because moving it blurs it.
+  const heir = candidates.find((element) => element?.isConnected && !element.matches(":disabled"));
+  if (heir instanceof HTMLElement && heir !== document.activeElement) heir.focus({ preventScroll: true });
+}
+
+/**
+ * Returns the elements that can take over the focus, best first. None is a button, so a key that was meant for one
+ * holder cannot act on another.
+ * @param {Element} focused
+ * @returns {(Element | null | undefined)[]}
+ */
+function successors(focused) {
+  const row = focused.closest("tr, li");
+  const rows = [...row?.parentElement?.children ?? []];
+  const at = rows.findIndex((other) => other === row);
+  const nearest = [...rows.slice(at + 1), ...rows.slice(0, at).reverse()];
+  return [
+    ...nearest.map((other) => (other.matches("[tabindex]") ? other : other.querySelector("a"))),
+    focused.closest("section[aria-labelledby]")?.querySelector(":is(h1, h2)[tabindex]"),
+  ];
 }
 
 /**

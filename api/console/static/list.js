@@ -208,8 +208,9 @@ sortInput.addEventListener("change", search);
 byId("list-pane", HTMLElement).addEventListener("keydown", (event) => {
   if (event.key !== "ArrowDown" && event.key !== "ArrowUp") return;
   const stops = [prefixInput, ...root.querySelectorAll("td a")].filter((stop) => stop instanceof HTMLElement);
-  const at = stops.findIndex((stop) => stop === (event.target === holderInput ? prefixInput : event.target));
-  if (at < 0) return;
+  const { target } = event;
+  if (target === sortInput || target instanceof HTMLButtonElement) return;
+  const at = Math.max(stops.findIndex((stop) => stop === target), 0); // everything above the table counts as the first stop
   event.preventDefault();
   stops[at + (event.key === "ArrowDown" ? 1 : -1)]?.focus();
 });

@@ -32,6 +32,11 @@ const poller = new Poller({ load, show, intervalMs: 1000 });
 // Over HTTP/1.1, all tabs share six connections to the node.
 document.addEventListener("visibilitychange", () => document.hidden && history.close());
 
+// The dialog returns the focus to the button that opened it, unless that entry has disappeared meanwhile.
+byId("release", HTMLDialogElement).addEventListener("close", () => {
+  if (document.activeElement?.matches("body, dialog:not([open]) *")) title.focus();
+});
+
 /**
  * @param {AbortSignal} signal
  * @returns {Promise<Lock>}
@@ -84,8 +89,11 @@ function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_tok
  */
 function group(kind, total, entries) {
   const more = () => {
+    const firstNew = limit;
     limit += batchSize;
     show(poller.result);
+    const entry = root.querySelector(`.${kind}s`)?.children[firstNew];
+    if (entry instanceof HTMLElement) entry.focus();
   };
   return h("div", { "data-key": kind },
     h("h3", {}, total ? count(total, kind) : "No waiters"),
@@ -106,7 +114,7 @@ function entryView(kind, entry, index) {
   const holds = kind === "holder";
   const token = entry.fencing_token;
   const action = holds ? "Force-release" : "Remove";
-  return h("li", { "data-key": token },
+  return h("li", { "data-key": token, tabindex: -1 },
     h("div", { class: "title" },
       !holds && h("span", { class: "position" }, number(index + 1)),
       h("span", { class: "client" }, clientName(entry), " ",

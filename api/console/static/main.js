@@ -59,6 +59,7 @@ function show(route) {
   const before = shown;
   shown = route;
   closeRelease();
+  const leftPage = before && before.page !== route?.page && byId(before.page, HTMLElement).contains(document.activeElement);
   byId("nav", HTMLElement).hidden = byId("tools", HTMLElement).hidden = !route;
   for (const page of Object.keys(titles)) {
     byId(page, HTMLElement).hidden = page !== route?.page;
@@ -72,7 +73,16 @@ function show(route) {
   showBudgets(route?.page === "load");
   showUsage(route?.page === "usage" ? route.under : undefined);
   if (locks && !locks.lock && before?.lock) focusList(before.lock);
+  if (route && leftPage) focusPage(route);
   document.title = `${visibleName(locks?.lock ?? "") || (route ? titles[route.page] : "Log in")} · Latchkey`;
+}
+
+/**
+ * Moves the focus to a page's heading. An open lock has taken the focus already.
+ * @param {Route} route
+ */
+function focusPage({ page, lock }) {
+  if (!lock) byId(page, HTMLElement).querySelector("h1")?.focus();
 }
 
 function showCurrent() {
@@ -97,7 +107,10 @@ function leave(hint) {
   pause(false);
   resetUsage();
   render(byId("user", HTMLElement));
-  askForLogin(hint, enter);
+  askForLogin(hint, () => {
+    enter();
+    if (shown) focusPage(shown);
+  });
 }
 
 /** @param {boolean} value */
