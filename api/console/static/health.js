@@ -22,10 +22,11 @@ const briefProblems = 3;
  */
 export function currentHealth(check, node) {
   if (node.error?.kind === "unreachable") return { error: node.error };
-  if (node.data && !node.error && !node.data.status.leader && (check.error || !check.data?.stale)) return { leaderless: true };
-  if (check.error) return { error: check.error };
-  const overdue = check.overdue || node.overdue;
-  return overdue && check.data?.ok ? { overdue } : { ...check, overdue };
+  const data = check.error ? undefined : check.data;
+  const leaderless = Boolean(node.data && !node.error && !node.data.status.leader && !data?.stale);
+  const overdue = leaderless || check.overdue || node.overdue;
+  // Problems stay until a newer check clears them.
+  return { data: overdue && data?.ok ? undefined : data, error: check.error, overdue, leaderless };
 }
 
 /**

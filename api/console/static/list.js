@@ -77,7 +77,7 @@ function prefixChoices() {
 /** @returns {HTMLElement} */
 function deniedView() {
   const { data, error } = permissions.result;
-  if (!data && !error) return h("p", { class: "empty" }, "Loading…");
+  if (currentLogin() && !data && !error) return h("p", { class: "empty" }, "Loading…");
   return empty(shown?.prefix ? "You may not list the locks with this prefix" : "You may not list all locks",
     data?.length ? "Choose one of your prefixes." : "Search for a prefix that your roles may read, or ask an administrator for read permission.");
 }

@@ -49,7 +49,9 @@ function showStatus() {
 function showHealth() {
   const health = currentHealth(check.result, status.result);
   render(byId("health", HTMLElement), healthBadge(health));
-  render(byId("banners", HTMLElement), ...(health.data ? findings(health.data, shown?.page === "cluster") : statusErrors(status.result)),
+  render(byId("banners", HTMLElement),
+    ...(!health.data || health.leaderless ? statusErrors(status.result) : []),
+    ...(health.data ? findings(health.data, shown?.page === "cluster") : []),
     paused && notice("warn", "Updates are paused.", "Locks, shards and budgets may have changed since they were loaded."));
   render(byId("overview", HTMLElement), ...resultView(status.result, (data) => overview(data, health)));
 }

@@ -1,13 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, checkLooks, clients, open, rows, see } from "./browser.js";
+import { button, checkLooks, clients, logIn, open, rows, see } from "./browser.js";
 import { base64, eventually, startCluster, startNode } from "./server.js";
-
-async function logIn(page, name, password) {
-  await page.getByLabel("User", { exact: true }).fill(name);
-  await page.getByLabel("Password").fill(password);
-  await page.keyboard.press("Enter");
-}
 
 test("the console has a login, and only its user's permissions", async (t) => {
   const node = await startNode(t, "--bcrypt-cost", "4", "--auth-token-ttl", "3600");
@@ -31,7 +25,7 @@ test("the console has a login, and only its user's permissions", async (t) => {
 
   await logIn(page, "oncall", "oncall-password");
   await see(page, "You may not read this lock");
-  await see(page, "You may not list all locks");
+  await eventually(rows(page, "Locks", 0), ["jobs/nightly"]);
   await eventually(() => page.locator(".choices a").allTextContents(), ["jobs/", "reports/"]);
   await page.getByRole("link", { name: "reports/" }).click();
   await page.getByRole("link", { name: "reports/daily" }).click();
@@ -64,6 +58,7 @@ test("the console has a login, and only its user's permissions", async (t) => {
   await node.call("/v3/auth/user/changepw", { name: "oncall", password: "another" });
   await see(page, "Your login has expired");
   await logIn(page, "root", "root-password");
+  await page.getByRole("link", { name: "Cluster" }).click();
   await eventually(rows(page, "Shards", 3), ["n1"]);
   await page.getByRole("link", { name: "Locks" }).click();
   await page.getByRole("link", { name: "secret" }).click();
@@ -76,12 +71,58 @@ test("the console has a login, and only its user's permissions", async (t) => {
   await see(page, "This cluster requires a user and a password");
 });
 
+test("a user lands on a readable prefix, and inherits nothing from the previous user", async (t) => {
+  const node = await startNode(t, "--bcrypt-cost", "4");
+  await node.enableAuth({ billing: ["billing/"], nobody: [] });
+  for (const name of ["billing/run", "secret/plan"]) await node.acquire(name, "holder");
+  const page = await open(t, node);
+  const names = rows(page, "Locks", 0);
+  const fields = () => page.locator("main :is(input, select)").evaluateAll((all) => all.map((field) => field.value));
+  await see(page, "This cluster requires a user and a password");
+  const defaults = await fields();
+
+  await logIn(page, "billing");
+  await eventually(names, ["billing/run"]);
+  assert.equal(await page.evaluate(() => document.activeElement.id), "list-title");
+  await page.getByLabel("Name prefix").fill(""); // the console must not type over the user
+  await see(page, "You may not list all locks");
+  await page.getByRole("link", { name: "Load" }).click();
+  await page.getByRole("link", { name: "Locks" }).click();
+  await eventually(names, ["billing/run"]);
+  await button(page, "Log out").click();
+
+  await logIn(page, "root");
+  await eventually(names, ["billing/run", "secret/plan"]);
+  await page.getByRole("link", { name: "Usage" }).click();
+  await page.getByLabel("Ranking").selectOption("By count");
+  await page.goto(`${node.url}/ui/#/locks?prefix=secret&holder=hold&sort=name`);
+  await page.getByRole("link", { name: "secret/plan" }).click();
+  await button(page, "Log out").click();
+  assert.deepEqual(await fields(), defaults);
+  assert.doesNotMatch(page.url(), /secret/);
+
+  await logIn(page, "nobody");
+  await see(page, "ask an administrator");
+  await page.goBack();
+  await eventually(async () => page.url(), `${node.url}/ui/#/locks`);
+  assert.deepEqual(await fields(), defaults);
+
+  // After an expired login, only the same user gets the view back.
+  for (const [user, prefix] of [["nobody", "mine"], ["billing", "billing/"]]) {
+    await page.getByLabel("Name prefix").fill("mine");
+    await see(page, "You may not list the locks with this prefix");
+    await node.call("/v3/auth/user/changepw", { name: "nobody", password: "nobody-password" });
+    await see(page, "Your login has expired");
+    await page.reload();
+    await logIn(page, user);
+    await page.locator("#locks").waitFor();
+    await eventually(() => page.getByLabel("Name prefix").inputValue(), prefix);
+  }
+});
+
 test("the login says that the cluster has no quorum", async (t) => {
   const [n1, n2] = await startCluster(t, 2, "--bcrypt-cost", "4");
-  await n1.call("/v3/auth/role/add", { name: "root" });
-  await n1.call("/v3/auth/user/add", { name: "root", password: "root-password" });
-  await n1.call("/v3/auth/user/grant", { user: "root", role: "root" });
-  await n1.call("/v3/auth/enable", {});
+  await n1.enableAuth();
   await n2.kill();
   const page = await open(t, n1);
   await see(page.locator("#login"), "No quorum.");
@@ -115,6 +156,7 @@ test("root sees the heaviest clients, even with exhausted budgets and no quorum"
   await see(page, "Budgets need the root role");
   await button(page, "Log out").click();
   await logIn(page, "root", "password");
+  await page.getByRole("link", { name: "Load" }).click();
   const budget = (name, ...columns) => async () =>
     (await rows(page, "Budgets", 0, ...columns)()).find((row) => row.startsWith(name)).replace(/:\d+/, "");
   await eventually(budget("lock_waiters", 1, 2, 3, 4), `lock_waiters|1 of 1|0|1|${hog} 127.0.0.1 holds 1`);

@@ -19,7 +19,7 @@ after(() => browser.close());
  * requests another origin, unless the test takes that out of page.faults.
  */
 export async function open(t, node, fragment = "") {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ignoreHTTPSErrors: true });
   page.setDefaultTimeout(longWaitMs);
   page.faults = [];
   page.on("pageerror", (error) => page.faults.push(`exception: ${error.message}`));
@@ -44,6 +44,20 @@ export function button(page, name) {
   return page.getByRole("button", { name, exact: true });
 }
 
+export async function logIn(page, name, password = `${name}-password`) {
+  await page.getByLabel("User", { exact: true }).fill(name);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+/** Tells the page that its tab is hidden or visible. */
+export function setHidden(page, hidden) {
+  return page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, hidden);
+}
+
 /** Returns a function that reads some columns of a table. */
 export function rows(page, label, ...columns) {
   return () => page.locator(`table[aria-label="${label}"] tbody tr`).evaluateAll(
@@ -55,7 +69,16 @@ export function clients(page, kind) {
   return () => page.locator(`#lock .${kind} .client bdi`).allTextContents();
 }
 
-/** Checks the current view for accessibility in both color schemes, and for overflow on a phone. */
+/** Returns the elements whose content is wider than they are. */
+function overflows(page) {
+  return page.evaluate(() => [...document.querySelectorAll("html, .card, dialog")].flatMap((box) => {
+    const limit = box.getBoundingClientRect().right - parseFloat(getComputedStyle(box).paddingRight);
+    const wide = box.scrollWidth > box.clientWidth || [...box.querySelectorAll("table")].some((table) => table.getBoundingClientRect().right > limit + 1);
+    return wide && box.checkVisibility() ? [box.id || box.querySelector("h2")?.textContent || box.tagName] : [];
+  }));
+}
+
+/** Checks the current view for accessibility in both color schemes, and for overflow at the narrow end of each layout. */
 export async function checkLooks(page) {
   await page.evaluate(axe.source);
   const violations = () => page.evaluate(async () => (await window.axe.run({ runOnly: ["wcag2a", "wcag2aa"], preload: false })).violations
@@ -65,7 +88,10 @@ export async function checkLooks(page) {
   await page.emulateMedia({ colorScheme: "dark" });
   await page.setViewportSize({ width: 360, height: 740 });
   assert.deepEqual(await violations(), []);
-  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth), 0);
+  for (const width of [360, 700, 900, 1000]) {
+    await page.setViewportSize({ width, height: 740 });
+    assert.deepEqual(await overflows(page), [], `at ${width} px`);
+  }
   await page.emulateMedia({ colorScheme: "light" });
   await page.setViewportSize(viewport);
 }

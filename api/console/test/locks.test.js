@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, checkLooks, clients, open, rows, see } from "./browser.js";
+import { button, checkLooks, clients, open, rows, see, setHidden } from "./browser.js";
 import { base64, eventually, startNode } from "./server.js";
 
 const focused = (page) => () => page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent);
@@ -48,7 +48,7 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   await eventually(clients(page, "holders"), ["first"]);
   await eventually(clients(page, "waiters"), ["reader 1", "reader 2", "writer"]);
   await see(page.locator("#lock"), "host a, pid 7");
-  await eventually(rows(page, "Locks", 1), ["host a, pid 7 · first"]);
+  await eventually(rows(page, "Locks", 1), ["first host a, pid 7"]);
   await checkLooks(page);
 
   await button(page, "Remove writer").focus();
@@ -57,9 +57,9 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   await eventually(clients(page, "waiters"), ["writer"]);
   assert.equal(await focused(page)(), "Remove writer");
 
-  await node.acquire("pool", "", { permits: 2, of: 60, metadata: "host=b pid=8" });
+  const pool = await node.acquire("pool", "", { permits: 2, of: 60, metadata: "host=b pid=8" });
   for (let i = 0; i < 51; i++) await node.acquire("pool", `taker ${i}`, { permits: 1, of: 60 });
-  await eventually(rows(page, "Locks", 0, 1), ["ledger|reader 1 +1", "pool|host=b pid=8 +51"]);
+  await eventually(rows(page, "Locks", 0, 1), ["ledger|reader 1 +1", `pool|session ${pool.session_id} +51 host=b pid=8`]);
   await page.getByRole("link", { name: "pool" }).click();
   await see(page, "2 of 60 permits");
   await see(page, "2 not shown");
@@ -112,20 +112,16 @@ test("a tab that returns replays only recent events, and a hidden one holds no c
   await node.acquire("ledger", "first");
   const page = await open(t, node);
   const isWatch = (request) => request.url().includes("/watch?");
-  const setHidden = (value) => page.evaluate((value) => {
-    Object.defineProperty(document, "hidden", { value, configurable: true });
-    document.dispatchEvent(new Event("visibilitychange"));
-  }, value);
   await page.clock.install();
   await page.getByRole("link", { name: "ledger" }).click();
   await see(page, "Held for");
 
   // With the clock paused, no timer can close the stream.
   await page.clock.pauseAt(await page.evaluate(() => Date.now() + 2000));
-  await Promise.all([page.waitForEvent("requestfailed", isWatch), setHidden(true)]);
+  await Promise.all([page.waitForEvent("requestfailed", isWatch), setHidden(page, true)]);
 
   await page.route("**/%6cedger", (route) => route.fulfill({ json: { revision: 1_000_000, holders: [], waiters: [] } }));
-  const [watch] = await Promise.all([page.waitForRequest(isWatch), setHidden(false)]);
+  const [watch] = await Promise.all([page.waitForRequest(isWatch), setHidden(page, false)]);
   assert.match(watch.url(), /from=990001$/);
 });
 
@@ -175,12 +171,12 @@ test("a paused console sends no lock requests", async (t) => {
   await see(page, "No locks are held");
   await button(page, "Pause updates").click();
   await see(page, "Updates are paused");
-  // The health requests go on, and less often than the list's.
-  await page.waitForResponse("**/v3/maintenance/status");
+  // The health checks go on, and less often than the list's requests.
+  await page.waitForResponse("**/api/v1/check");
   let requests = 0;
   page.on("request", (request) => (requests += request.url().includes("/api/v1/locks")));
   await node.acquire("new", "client");
-  await page.waitForResponse("**/v3/maintenance/status");
+  await page.waitForResponse("**/api/v1/check");
   assert.equal(requests, 0);
   await button(page, "Resume updates").click();
   await eventually(rows(page, "Locks", 0), ["new"]);
@@ -263,6 +259,19 @@ test("a force-release hits only the entry that was confirmed", async (t) => {
   await button(page, "Lift delay…").click();
   await confirm("Lift delay");
   await see(page, "This lock is free");
+});
+
+test("the force-release dialog and the recent holders show all metadata", async (t) => {
+  const node = await startNode(t);
+  const metadata = (pod) => `service=order-settlement region=eu-west-1 deployment=order-settlement-7d9f8b6c5d\npod=${pod}`;
+  for (const pod of ["a", "b"]) await node.acquire("ledger", "", { mode: "shared", metadata: metadata(pod) });
+  const page = await open(t, node, "#/locks?lock=ledger");
+  await page.getByRole("button", { name: "Force-release" }).last().click();
+  assert.ok((await page.getByRole("dialog").innerText()).includes(metadata("b")));
+  await checkLooks(page);
+  await page.getByLabel("Reason").fill("test");
+  await button(page, "Force-release").click();
+  await see(page.getByRole("table", { name: "Recent holders" }), "pod=b");
 });
 
 test("a minimum hold shows its remainder and can be lifted", async (t) => {

@@ -33,7 +33,7 @@ export async function eventually(read, expected) {
 const usedPorts = new Set();
 
 // The ports are below the ephemeral range, so no outgoing connection takes one while its node is down.
-async function freeUrl() {
+export async function freeUrl() {
   for (;;) {
     const port = randomInt(10_000, 20_000);
     if (usedPorts.has(port)) continue;
@@ -89,6 +89,20 @@ class Server {
     const { status, text } = await this.send(path, body);
     assert.equal(status, 200, `${path}: ${text}`);
     return JSON.parse(text);
+  }
+
+  /** Enables authentication and logs in as root. Each other user may read and write some prefixes, which end in a slash. */
+  async enableAuth(users = {}) {
+    for (const [name, prefixes] of Object.entries({ root: [], ...users })) {
+      await this.call("/v3/auth/role/add", { name });
+      await this.call("/v3/auth/user/add", { name, password: `${name}-password` });
+      await this.call("/v3/auth/user/grant", { user: name, role: name });
+      for (const prefix of prefixes) {
+        await this.call("/v3/auth/role/grant", { name, perm: { permType: "READWRITE", key: base64(prefix), range_end: base64(prefix.replace(/\/$/, "0")) } });
+      }
+    }
+    await this.call("/v3/auth/enable", {});
+    this.token = (await this.call("/v3/auth/authenticate", { name: "root", password: "root-password" })).token;
   }
 
   acquire(name, client, fields) {

@@ -1,0 +1,81 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { button, checkLooks, clients, logIn, open, rows, see, setHidden } from "./browser.js";
+import { startProxy } from "./proxy.js";
+import { eventually, startCluster, startNode } from "./server.js";
+
+const overdue = /Waiting for the node.*may be outdated/;
+const health = (page) => () => page.locator("#health").textContent();
+
+/** Leaves matching requests without a response, and returns a function that ends this. */
+async function withhold(page, pattern) {
+  let resume;
+  const resumed = new Promise((resolve) => (resume = resolve));
+  await page.route(pattern, (route) => resumed.then(() => route.continue()));
+  return resume;
+}
+
+test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are visible before a request times out", async (t) => {
+  const [n1, n2] = await startCluster(t, 2, "--bcrypt-cost", "4", "--auth-token-ttl", "3600");
+  await n1.enableAuth({ oncall: ["jobs/"] });
+  await n1.acquire("jobs/nightly", "stuck");
+  await n1.enqueue("jobs/nightly", "next");
+  const proxy = await startProxy(t, n1);
+  const [cluster, locks] = [await open(t, proxy, "/#/cluster"), await open(t, proxy, "/#/locks?lock=jobs/nightly")];
+  await logIn(cluster, "root");
+  await logIn(locks, "oncall");
+  await button(locks, "Force-release stuck").click();
+  await locks.getByLabel("Reason").fill("it hangs");
+  await button(locks, "Force-release").click();
+  await eventually(clients(locks, "holders"), ["next"]);
+  await see(locks, /force-released \d+s ago: it hangs/); // the event stream passes the proxy
+  await see(cluster, /^Healthy/);
+
+  await t.test("a lost quorum", async () => {
+    const resume = await withhold(cluster, "**/api/v1/check");
+    await n2.kill();
+    await eventually(health(cluster), "No leader");
+    await see(cluster.locator("#banners"), "no leader");
+    assert.deepEqual(await rows(cluster, "Members", 1)(), ["Unknown", "Unknown"]);
+    await eventually(health(locks), "No leader");
+    resume();
+    n2.launch();
+    await see(cluster, /^Healthy/);
+    await eventually(() => locks.locator(".outdated").count(), 0);
+  });
+  await t.test("a frozen node", async () => {
+    n1.process.kill("SIGSTOP");
+    await Promise.all([[locks, "#list"], [locks, "#lock"], [cluster, "#plots"], [cluster, "#shards"]].map(([page, id]) => see(page.locator(id), overdue)));
+    assert.deepEqual(await locks.locator(".outdated .holders .client bdi").allTextContents(), ["next"]);
+    assert.doesNotMatch(await health(cluster)(), /^Healthy/);
+    await checkLooks(locks);
+  });
+  await t.test("a stopped node", async () => {
+    await n1.kill();
+    await see(locks.locator("#list"), /The node does not respond.*a proxy reported HTTP status 502/);
+    await eventually(health(cluster), "Node unreachable");
+  });
+});
+
+test("an overdue check does not pass for health, and a tab that returns marks its old data", async (t) => {
+  const node = await startNode(t);
+  await node.acquire("ledger", "holder");
+  const page = await open(t, node);
+  await page.clock.install();
+  await see(page, /^Healthy/);
+  await eventually(rows(page, "Locks", 0), ["ledger"]);
+
+  await setHidden(page, true);
+  await page.clock.fastForward(3_600_000);
+  const resume = await withhold(page, "**/api/v1/**");
+  await page.clock.pauseAt(await page.evaluate(() => Date.now() + 60_000));
+  await setHidden(page, false);
+  await page.clock.runFor(500);
+  await see(page.locator("#list"), overdue);
+  assert.equal(await health(page)(), "Health unknown");
+
+  resume();
+  await page.clock.resume();
+  await see(page, /^Healthy/);
+  await eventually(() => page.locator(".outdated").count(), 0);
+});
