@@ -8,6 +8,8 @@
 /** @typedef {Counts & {from: number, to: number, seconds: number}} Interval seconds excludes gaps between from and to */
 
 export const maxIntervals = 240;
+/** Over a shorter time, a few requests would look like a high rate. */
+const minIntervalMs = 1000;
 
 /**
  * @param {string} metrics
@@ -78,6 +80,7 @@ export class Traffic {
    */
   record(metrics, at) {
     const last = this.#last;
+    if (last && Math.abs(at - last.at) < minIntervalMs) return;
     const counts = parse(metrics);
     const started = /^process_start_time_seconds (\S+)$/m.exec(metrics)?.[1];
     this.#last = { counts, at, started };

@@ -33,6 +33,7 @@ test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are vi
 
   await t.test("a lost quorum", async () => {
     const resume = await withhold(cluster, "**/api/v1/check");
+    await cluster.waitForRequest("**/api/v1/check"); // no earlier check is in flight now
     await n2.kill();
     await eventually(health(cluster), "No leader");
     await see(cluster.locator("#banners"), "no leader");
@@ -41,7 +42,7 @@ test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are vi
     resume();
     n2.launch();
     await see(cluster, /^Healthy/);
-    await eventually(() => locks.locator(".outdated").count(), 0);
+    for (const page of [cluster, locks]) await eventually(() => page.locator(".outdated").count(), 0);
   });
   await t.test("a frozen node", async () => {
     n1.process.kill("SIGSTOP");
@@ -60,15 +61,19 @@ test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are vi
 test("an overdue check does not pass for health, and a tab that returns marks its old data", async (t) => {
   const node = await startNode(t);
   await node.acquire("ledger", "holder");
-  const page = await open(t, node);
+  const page = await open(t, node, "#/load");
   await page.clock.install();
+  const inFlight = new Set();
+  page.on("request", (request) => inFlight.add(request));
+  for (const event of ["requestfinished", "requestfailed"]) page.on(event, (request) => inFlight.delete(request));
+  await page.getByRole("link", { name: "Locks" }).click();
   await see(page, /^Healthy/);
   await eventually(rows(page, "Locks", 0), ["ledger"]);
 
   await setHidden(page, true);
-  await page.clock.fastForward(3_600_000);
+  await eventually(async () => inFlight.size, 0); // the jump of the clock would make them time out
   const resume = await withhold(page, "**/api/v1/**");
-  await page.clock.pauseAt(await page.evaluate(() => Date.now() + 60_000));
+  await page.clock.pauseAt(await page.evaluate(() => Date.now() + 3_600_000));
   await setHidden(page, false);
   await page.clock.runFor(500);
   await see(page.locator("#list"), overdue);

@@ -21,3 +21,9 @@ test("the counters of another process cause no spike", () => {
   for (const [i, sample] of [metrics(1, 5), metrics(2, 9000), metrics(3, 1), metrics(3, 8)].entries()) traffic.record(sample, 1000 * i);
   assert.deepEqual(traffic.intervals.map(total), [7]);
 });
+
+test("a sample right after another causes no spike", () => {
+  const traffic = new Traffic();
+  for (const [requests, at] of [[0, 0], [5, 10], [30, 3000]]) traffic.record(metrics(1, requests), at);
+  assert.deepEqual(traffic.intervals.map((interval) => total(interval) / interval.seconds), [10]);
+});
