@@ -45,7 +45,7 @@ func (l *leadership) stop(cause error) {
 }
 
 // Elect returns at once, and campaigns as Lead does until the candidate or the client is closed. A ttl of 0 selects the
-// client's TTL. A permanent error ends the candidate: see Err. It is also written to the logger of etcd.
+// client's TTL. A permanent error ends the candidate: see Err. It is also logged.
 //
 // onChange, which may be nil, gets the token when a term begins and 0 when it ends, strictly alternating. It runs on a
 // separate goroutine and may call StepDown and Close. A panic is recovered and logged.

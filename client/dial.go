@@ -5,9 +5,9 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/client/internal/standby"
@@ -31,11 +31,19 @@ type Config struct {
 	Credentials func(context.Context) (user, password string, err error)
 	// TTL replaces DefaultTTL.
 	TTL time.Duration
+	// Logger replaces slog.Default. See WithLogger.
+	Logger *slog.Logger
+}
+
+// WithLogger returns a configuration that logs to log. Only problems that no call can return are warnings or errors, such
+// as work that ignores the end of its lock. clientv3's own lines, such as those about retries, get the debug level.
+func WithLogger(config clientv3.Config, log *slog.Logger) clientv3.Config {
+	config.Logger = etcdlog.Quiet(log)
+	return config
 }
 
 // Dial returns a client with its own connections, which Close closes. It does not wait for the cluster. It uses
-// WithAddressRotation and clientv3's default logger, but does not log canceled requests. For another logger or other
-// settings, use New.
+// WithAddressRotation and WithLogger. For other settings, use New.
 //
 // The client connects to two random endpoints, and to others if those fail. Calls and watches through Etcd leave a
 // node that hangs within 15 seconds.
@@ -51,13 +59,7 @@ func Dial(config Config) (*Client, error) {
 	if config.Credentials != nil {
 		settings = WithCredentials(settings, config.Credentials)
 	}
-	log, err := logutil.CreateDefaultZapLogger(clientv3.ClientLogLevel())
-	if err != nil {
-		return nil, fmt.Errorf("client: create logger: %w", err)
-	}
-	// The client routinely cancels requests that it no longer needs.
-	settings.Logger = etcdlog.WithoutCancellations(log.Named("etcd-client"))
-	etcd, err := clientv3.New(settings)
+	etcd, err := clientv3.New(WithLogger(settings, cmp.Or(config.Logger, slog.Default())))
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"log/slog"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -35,31 +36,26 @@ func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
 	})
 }
 
-func TestDialLogsFailuresButNotCancellations(t *testing.T) {
-	log, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
-	check(t, err)
-	defer log.Close()
-	config := Config{Endpoints: []string{harness.FreeAddr(t)}}
-	stderr := os.Stderr
-	os.Stderr = log
-	c, err := Dial(config)
-	os.Stderr = stderr
-	check(t, err)
+func TestDialLogsFailedAttemptsOnlyForDebugging(t *testing.T) {
+	for level, want := range map[slog.Level]bool{slog.LevelInfo: false, slog.LevelDebug: true} {
+		path := filepath.Join(t.TempDir(), "log")
+		log, err := os.Create(path)
+		check(t, err)
+		c, err := Dial(Config{Endpoints: []string{harness.FreeAddr(t)}, Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))})
+		check(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 0)
+		_, err = c.Etcd().Get(ctx, "a")
+		cancel()
+		wantError(t, err, context.DeadlineExceeded)
+		c.callBack("listener", func() { panic("own problem") })
+		check(t, c.Close(t.Context()))
+		check(t, log.Close())
 
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	_, err = c.Etcd().Get(ctx, "a")
-	wantError(t, err, context.Canceled)
-	ctx, cancel = context.WithTimeout(t.Context(), 0)
-	defer cancel()
-	_, err = c.Etcd().Get(ctx, "a")
-	wantError(t, err, context.DeadlineExceeded)
-	check(t, c.Close(t.Context()))
-
-	out, err := os.ReadFile(log.Name())
-	check(t, err)
-	if strings.Contains(string(out), "Canceled") || !strings.Contains(string(out), "DeadlineExceeded") {
-		t.Errorf("want only the timeout in the log:\n%s", out)
+		out, err := os.ReadFile(path)
+		check(t, err)
+		if text := string(out); strings.Contains(text, "DeadlineExceeded") != want || strings.Contains(text, "WARN") || !strings.Contains(text, "own problem") {
+			t.Errorf("the log at level %v is:\n%s", level, text)
+		}
 	}
 }
 

@@ -19,7 +19,7 @@ const (
 // the listener that got its start.
 //
 // The client calls listen on a separate goroutine, one event at a time, so it delays no request and no loss notice. If
-// 16,384 events are waiting, further ones are dropped. A panic is recovered and written to the logger of etcd.
+// 16,384 events are waiting, further ones are dropped. A panic is recovered and logged.
 // Client.Close waits for the remaining events for up to a second.
 func (c *Client) SetListener(listen func(Event)) {
 	if listen == nil {
