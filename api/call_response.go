@@ -29,7 +29,8 @@ func (c *budgetedCall) build(ctx context.Context, req any, handler grpc.UnaryHan
 	case *pb.RangeRequest, *pb.TxnRequest, *pb.PutRequest, *pb.DeleteRangeRequest:
 		c.returnsKeys = true
 		return handler(ctx, req)
-	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest, *latchkeyv1.GetRequest, *latchkeyv1.ListRequest, *v3electionpb.LeaderRequest:
+	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest, *latchkeyv1.GetRequest, *latchkeyv1.ListRequest, *latchkeyv1.ListExpiriesRequest,
+		*v3electionpb.LeaderRequest:
 		c.returnsKeys = true
 		return c.buildUntilReserved(ctx, req, handler)
 	case *latchkeyv1.ValidateRequest, *latchkeyv1.ListShardsRequest, *latchkeyv1.ListQuotasRequest,

@@ -15,6 +15,7 @@ import (
 	"github.com/latchkey-db/latchkey/api/callmux"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
 	"github.com/latchkey-db/latchkey/lease"
@@ -28,6 +29,9 @@ const (
 	defaultListed = 100
 	// remainingAtATime bounds the concurrent TTL lookups of one Get.
 	remainingAtATime = 16
+	// Get adds details to maxDetailed entries, and spends at most detailsTimeout on that.
+	maxDetailed    = 64
+	detailsTimeout = time.Second
 )
 
 // locksService is the Locks service.
@@ -40,6 +44,9 @@ type locksService struct {
 	timeline *timeline
 	cluster  Cluster
 	routes   Routes
+	gate     *keyspace.Gate
+	// expiries collects the expiries of all nodes for concurrent callers.
+	expiries *share.Share[struct{}, *latchkeyv1.ListExpiriesResponse]
 }
 
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
@@ -174,7 +181,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		return nil, &lock.FieldError{Field: "keys", Reason: "cannot be combined with lock_key"}
 	}
 	req := &lock.Request{
-		Name: r.GetLockKey(), Client: r.GetClientId(), ID: r.GetRequestId(), Session: r.GetSessionId(),
+		Name: r.GetLockKey(), Client: r.GetClientId(), HolderName: r.GetHolderName(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
 		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(), HoldersOnly: true,
@@ -237,6 +244,9 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		if l.DelayedMs, l.DelayedToken, err = s.delay(ctx, q); err != nil {
 			return nil, err
 		}
+		if r.GetDetails() {
+			s.addDetails(ctx, q, l)
+		}
 		g, ctx := errgroup.WithContext(ctx)
 		g.SetLimit(remainingAtATime)
 		for i, h := range q.Holders() {
@@ -252,6 +262,20 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		}
 		return l, g.Wait()
 	})
+}
+
+// addDetails replaces the first entries of l, which describes q, by detailed ones.
+func (s *locksService) addDetails(ctx context.Context, q *lock.Queue, l *latchkeyv1.Lock) {
+	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
+	defer cancel()
+	for i := range min(len(q.Entries), maxDetailed) {
+		entry := s.detailedMessage(ctx, q, &q.Entries[i], time.Now())
+		if i < len(l.Holders) {
+			l.Holders[i] = entry
+		} else {
+			l.Waiters[i-len(l.Holders)] = entry
+		}
+	}
 }
 
 // List returns a page of locks.
@@ -288,7 +312,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
 			var ageMs *int64
 			if r.GetFromRevision() > 0 && len(events) > 0 {
-				if age, known := s.timeline.age(rev, time.Now()); known {
+				if age, known := s.timeline.Age(rev, time.Now()); known {
 					ageMs = new(age.Milliseconds())
 				}
 			}

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"context"
 	"strings"
+	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/lock"
@@ -61,11 +63,24 @@ func (s *locksService) entryMessages(standings []lock.Standing) []*latchkeyv1.Pl
 
 func (s *locksService) entryMessage(p *lock.EntryRef, e *lock.Entry) *latchkeyv1.Place {
 	return &latchkeyv1.Place{
-		ClientId: e.Client, FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
+		ClientId: e.Client, HolderName: e.HolderName, FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
 		Permits: int32(e.Permits), Of: int32(e.Of), Holds: int32(len(e.Calls)),
 		SinceEpochMs: int64(e.Asked), Metadata: e.Metadata, Key: []byte(p.Key),
 		WaitedMs: s.locks.Age(e.Asked).Milliseconds(),
 	}
+}
+
+// detailedMessage returns a queue entry with its details. Its times count until at.
+func (s *locksService) detailedMessage(ctx context.Context, q *lock.Queue, e *lock.Standing, at time.Time) *latchkeyv1.Place {
+	m, details := s.entryMessage(&e.EntryRef, &e.Entry), s.locks.Details(ctx, q, e, s.timeline)
+	m.Value = utf8Text(details.Value)
+	if !details.Requested.IsZero() {
+		m.WaitedMs = max(0, at.Sub(details.Requested).Milliseconds())
+	}
+	if !details.Granted.IsZero() {
+		m.HeldMs = new(max(0, at.Sub(details.Granted).Milliseconds()))
+	}
+	return m
 }
 
 func (s *locksService) deadlock(d *lock.DeadlockError) *latchkeyv1.Deadlock {

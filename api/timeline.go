@@ -98,8 +98,8 @@ func (l *timeline) thin(now time.Time) {
 	l.samples = append(kept, l.samples[len(l.samples)-1])
 }
 
-// age returns the time since this node first saw a revision. known is false if the revision fell into a gap in sampling.
-func (l *timeline) age(rev int64, now time.Time) (age time.Duration, known bool) {
+// Age returns the time since this node first saw a revision. known is false if the revision fell into a gap in sampling.
+func (l *timeline) Age(rev int64, now time.Time) (age time.Duration, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i, _ := slices.BinarySearchFunc(l.samples, rev, func(s revisionSample, rev int64) int { return cmp.Compare(s.rev, rev) })

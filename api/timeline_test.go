@@ -12,7 +12,7 @@ func TestTimeline(t *testing.T) {
 	const first, seconds = 1000, 30 * 24 * 3600
 	var l timeline
 	now := time.Unix(0, 0)
-	if _, known := l.age(first, now); known {
+	if _, known := l.Age(first, now); known {
 		t.Error("an age is known without samples")
 	}
 	for i := range int64(seconds) {
@@ -25,15 +25,15 @@ func TestTimeline(t *testing.T) {
 	}
 	for ago := int64(0); ago < seconds-1; ago += 1 + ago/7 {
 		want := time.Duration(ago) * time.Second
-		got, known := l.age(first+10*(seconds-1-ago)-3, now)
+		got, known := l.Age(first+10*(seconds-1-ago)-3, now)
 		if !known || got > want || got < want-want/timelinePrecision {
 			t.Fatalf("age %v (known: %t), want %v", got, known, want)
 		}
 	}
-	if _, known := l.age(first, now); known {
+	if _, known := l.Age(first, now); known {
 		t.Error("the age of a revision from before the start is known")
 	}
-	if got, known := l.age(first+10*seconds, now.Add(time.Hour)); got != 0 || !known {
+	if got, known := l.Age(first+10*seconds, now.Add(time.Hour)); got != 0 || !known {
 		t.Errorf("a revision after the last sample has age %v (known: %t)", got, known)
 	}
 }
@@ -75,7 +75,7 @@ func TestTimelineKnowsNoAgeOfMissedRevisions(t *testing.T) {
 		write(30)
 		write(40)
 		for rev, want := range map[int64]time.Duration{5: 0, 10: 0, 11: 4 * time.Minute, 20: 4 * time.Minute, 21: 0, 30: 0, 31: time.Minute} {
-			got, known := l.age(rev, time.Now())
+			got, known := l.Age(rev, time.Now())
 			if known != (want > 0) || known && (want-got).Abs() > timelineInterval {
 				t.Errorf("revision %d has age %v (known: %t), want %v", rev, got, known, want)
 			}

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// holderFilter selects the queues that have a holder whose client ID or metadata contains a text.
+// holderFilter selects the queues that have a holder whose client ID, name or metadata contains a text.
 type holderFilter struct {
 	text string
 	// plain is the longest part of text that a JSON string has either literally or with a \u escape.
@@ -37,6 +37,6 @@ func (f *holderFilter) matches(kvs []*mvccpb.KeyValue) bool {
 		return bytes.Contains(kv.Value, f.plain) || bytes.Contains(kv.Value, []byte(`\u`))
 	}
 	return slices.ContainsFunc(kvs, mayContain) && slices.ContainsFunc(standings(kvs).Holders(), func(holder Standing) bool {
-		return strings.Contains(holder.Client, f.text) || strings.Contains(holder.Metadata, f.text)
+		return strings.Contains(holder.Client, f.text) || strings.Contains(holder.HolderName, f.text) || strings.Contains(holder.Metadata, f.text)
 	})
 }

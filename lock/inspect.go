@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -58,6 +59,17 @@ func (q *Queue) Holders() []Standing {
 
 // Waiters returns the waiting entries, in order.
 func (q *Queue) Waiters() []Standing { return q.Entries[len(q.Holders()):] }
+
+// Entry returns one of the queue's entries, or nil.
+func (q *Queue) Entry(ref EntryRef) *Standing {
+	i, _ := slices.BinarySearchFunc(q.Entries, ref.Token, func(e Standing, token int64) int { return cmp.Compare(e.Token, token) })
+	for ; i < len(q.Entries) && q.Entries[i].Token == ref.Token; i++ {
+		if q.Entries[i].Key == ref.Key {
+			return &q.Entries[i]
+		}
+	}
+	return nil
+}
 
 // Get returns a lock's holders and waiters.
 func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {

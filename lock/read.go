@@ -24,6 +24,13 @@ func clientKey(prefix, client string) string {
 	return prefix + strconv.FormatUint(binary.BigEndian.Uint64(sum[:8])>>1, 16)
 }
 
+// MayBeEntry reports whether a key is named like the queue entries of the lock API and of etcd's recipes.
+func MayBeEntry(key []byte) bool {
+	prefix := keys.Directory(key)
+	_, err := strconv.ParseInt(string(key[len(prefix):]), 16, 64)
+	return len(prefix) > len("/") && err == nil
+}
+
 // under returns a request for all keys with a prefix.
 func under(prefix string) *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(prefix), RangeEnd: keys.PrefixEnd([]byte(prefix))}

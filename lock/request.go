@@ -12,7 +12,7 @@ const (
 	MaxName = 1024
 	// MaxNames is the largest number of locks in one request.
 	MaxNames = 64
-	// MaxClient is the longest client ID or request ID in bytes.
+	// MaxClient is the longest client ID, holder name or request ID in bytes.
 	MaxClient = 256
 	// MaxMetadata is the longest metadata or force-release reason in bytes.
 	MaxMetadata = 4096
@@ -44,6 +44,8 @@ type Request struct {
 	// Client identifies one thread of work. Its requests for a lock are reentrant: they share one queue
 	// entry until the last is released. If Client is empty, the request is a client of its own.
 	Client string
+	// HolderName is stored with a new queue entry, for display.
+	HolderName string
 	// ID makes the request idempotent within its client or session: a retry gets the same hold.
 	ID string
 	// Session is the lease that the lock is attached to. If it is 0, the lock gets a lease of its own with
@@ -142,6 +144,8 @@ func (r *Request) check(names []string) error {
 		return &FieldError{"defer_minimum", "requires hold_at_least_ms, request_id, and client_id or session_id"}
 	case len(r.ID) > MaxClient:
 		return tooLong("request_id", MaxClient)
+	case len(r.HolderName) > MaxClient:
+		return tooLong("holder_name", MaxClient)
 	case len(r.Metadata) > MaxMetadata:
 		return tooLong("metadata", MaxMetadata)
 	}

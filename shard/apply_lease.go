@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -202,6 +203,7 @@ func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 			r.ending = append(r.ending, ref.id)
 			return r.d.leases.SetEnding(r.batch, ref.id, true)
 		}
+		r.observeExpiredKeys(ref.id, cmp.Or(rev, r.w.Rev()+1))
 		return r.end(ref.id, rev)
 	})
 	return ended, err

@@ -188,6 +188,9 @@ func (r *dataRun) resolve(id commit.ID, rev int64, ops []mvcc.OrderedOp) error {
 	if !h.End.IsZero() {
 		ops = deletions(r.d.leases.KeysOf(h.End.Lease))
 	}
+	if h.End.Decided && len(ops) > 0 {
+		r.observeExpiredKeys(h.End.Lease.ID, rev)
+	}
 	var err error
 	if held {
 		err = r.w.Insert(id.Key(), rev, ops)

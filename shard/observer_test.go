@@ -23,6 +23,8 @@ func (*tally) LeaseExpired(int64, bool) {}
 
 func (*tally) KeyDetached(int64, []byte, int64) {}
 
+func (*tally) KeyExpired([]byte, int64, bool) {}
+
 func (o *tally) count(name string, n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -1,8 +1,10 @@
 package lockhttp
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"net/url"
 	"strconv"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
@@ -98,7 +100,11 @@ func (h *Handler) closeSession(ctx context.Context, r *sessionIDJSON) (int, any,
 }
 
 func (h *Handler) get(_ http.ResponseWriter, r *http.Request, name string) (int, any, error) {
-	l, err := h.calls.Get(r.Context(), &latchkeyv1.GetRequest{LockKey: name})
+	details, err := strconv.ParseBool(cmp.Or(r.URL.Query().Get("details"), "false"))
+	if err != nil {
+		return 0, nil, &lock.FieldError{Field: "details", Reason: "must be true or false"}
+	}
+	l, err := h.calls.Get(r.Context(), &latchkeyv1.GetRequest{LockKey: name, Details: details})
 	if err != nil {
 		return 0, nil, err
 	}
@@ -107,20 +113,17 @@ func (h *Handler) get(_ http.ResponseWriter, r *http.Request, name string) (int,
 
 func (h *Handler) list(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 	query := r.URL.Query()
-	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Cursor: query.Get("cursor"), Holder: query.Get("holder")}
+	limit, err := limitOf(query)
+	if err != nil {
+		return 0, nil, err
+	}
+	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Limit: limit, Cursor: query.Get("cursor"), Holder: query.Get("holder")}
 	switch query.Get("sort") {
 	case "":
 	case "waiters":
 		m.ByWaiters = true
 	default:
 		return 0, nil, &lock.FieldError{Field: "sort", Reason: "can only be waiters"}
-	}
-	if query.Has("limit") {
-		limit, err := strconv.ParseInt(query.Get("limit"), 10, 32)
-		if err != nil || limit <= 0 {
-			return 0, nil, &lock.FieldError{Field: "limit", Reason: "must be an integer from 1 to 1000"}
-		}
-		m.Limit = int32(limit)
 	}
 	resp, err := h.calls.List(r.Context(), m)
 	if err != nil {
@@ -131,4 +134,34 @@ func (h *Handler) list(_ http.ResponseWriter, r *http.Request, _ string) (int, a
 		response.Locks[i] = lockjson.SummaryOf(l)
 	}
 	return http.StatusOK, response, nil
+}
+
+func (h *Handler) expiries(_ http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
+	query := r.URL.Query()
+	limit, err := limitOf(query)
+	if err != nil {
+		return 0, nil, err
+	}
+	m := &latchkeyv1.ListExpiriesRequest{Prefix: query.Get("prefix"), LockKey: query.Get("lock_key"), Limit: limit}
+	resp, err := h.calls.ListExpiries(r.Context(), m)
+	if err != nil {
+		return 0, nil, err
+	}
+	response := expiriesJSON{Expiries: make([]lockjson.Expiry, len(resp.GetExpiries())), More: resp.GetMore(), SilentNodes: resp.GetSilentNodes()}
+	for i, e := range resp.GetExpiries() {
+		response.Expiries[i] = lockjson.ExpiryOf(e)
+	}
+	return http.StatusOK, response, nil
+}
+
+// limitOf returns the limit of a list, or 0 if the query has none.
+func limitOf(query url.Values) (int32, error) {
+	if !query.Has("limit") {
+		return 0, nil
+	}
+	limit, err := strconv.ParseInt(query.Get("limit"), 10, 32)
+	if err != nil || limit <= 0 {
+		return 0, &lock.FieldError{Field: "limit", Reason: "must be an integer from 1 to 1000"}
+	}
+	return int32(limit), nil
 }

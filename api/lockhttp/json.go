@@ -16,6 +16,7 @@ type acquireJSON struct {
 	LockKey       string   `json:"lock_key"`
 	Keys          []string `json:"keys"`
 	ClientID      string   `json:"client_id"`
+	HolderName    string   `json:"holder_name"`
 	RequestID     string   `json:"request_id"`
 	LeaseTimeMS   int64    `json:"lease_time_ms"`
 	SessionID     string   `json:"session_id"`
@@ -117,6 +118,12 @@ type listJSON struct {
 	Revision int64              `json:"revision"`
 }
 
+type expiriesJSON struct {
+	Expiries    []lockjson.Expiry `json:"expiries"`
+	More        bool              `json:"more"`
+	SilentNodes int32             `json:"silent_nodes"`
+}
+
 type openSessionJSON struct {
 	ClientID string `json:"client_id"`
 	TTLMS    int64  `json:"ttl_ms"`
@@ -157,7 +164,7 @@ type waitingJSON struct {
 
 func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 	m := &latchkeyv1.AcquireRequest{
-		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
+		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, HolderName: r.HolderName, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
 		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal, HoldAtLeastMs: r.HoldAtLeastMS, DeferMinimum: r.DeferMinimum,
 	}

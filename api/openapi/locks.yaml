@@ -89,7 +89,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
-        - {name: holder, in: query, schema: {type: string}, description: Text in the client ID or metadata of a holder.}
+        - {name: holder, in: query, schema: {type: string}, description: Text in the client ID, name or metadata of a holder.}
       responses:
         '200':
           description: A page.
@@ -101,6 +101,8 @@ paths:
     get:
       operationId: get
       summary: Get a lock's holders and waiters.
+      parameters:
+        - {name: details, in: query, schema: {type: boolean, default: false}, description: 'Adds value and held_ms, at the cost of further reads.'}
       responses:
         '200':
           description: The lock, which may be free.
@@ -119,6 +121,20 @@ paths:
         '200':
           description: Events whose data is an Event. The revision follows its events as an id, and is repeated every five seconds while the lock is idle.
           content: {text/event-stream: {schema: {$ref: '#/components/schemas/Event'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/expiries:
+    get:
+      operationId: listExpiries
+      summary: List the holders whose leases have recently expired, newest first.
+      description: It lists only locks that the caller may read.
+      parameters:
+        - {name: prefix, in: query, schema: {type: string}, description: A prefix of the lock names.}
+        - {name: lock_key, in: query, schema: {type: string}, description: The name of one lock.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        '200':
+          description: The expiries.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Expiries'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/sessions:
     post:
@@ -345,6 +361,7 @@ components:
         lock_key: {type: string, maxLength: 1024}
         keys: {type: array, maxItems: 64, items: {type: string}, description: Several locks instead of lock_key.}
         client_id: {type: string, maxLength: 256, description: 'A random ID for one thread of work, which releases nothing while it waits. Requests with the same ID share the lock.'}
+        holder_name: {type: string, maxLength: 256, description: 'Tells operators where the request comes from. It has no effect on locking.'}
         request_id: {type: string, maxLength: 256, description: 'Makes the request idempotent within its client_id or session.'}
         lease_time_ms: {type: integer, format: int64, minimum: 1}
         session_id: {type: string, description: A session instead of lease_time_ms.}
@@ -415,6 +432,38 @@ components:
         minimum_remaining_ms: {type: integer, format: int64}
         metadata: {type: string}
         key: {type: string}
+        holder_name: {type: string}
+        value: {type: string, description: "The start of an election candidate's value. Only with details."}
+        held_ms: {type: integer, format: int64, description: 'How long a holder has had the lock. Only with details, and if the node knows.'}
+    Expiries:
+      type: object
+      properties:
+        expiries: {type: array, items: {$ref: '#/components/schemas/Expiry'}}
+        more: {type: boolean, description: Older expiries were left out.}
+        silent_nodes: {type: integer, format: int32, description: 'The nodes that did not respond, whose expiries may be missing.'}
+    Expiry:
+      type: object
+      description: A holder as of its expiry. The fields from client_id on are those of a Place.
+      properties:
+        lock_key: {type: string}
+        age_ms: {type: integer, format: int64, description: The time since the expiry.}
+        revision: {type: integer, format: int64}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+        session_id: {type: string}
+        mode: {type: string, enum: [exclusive, shared]}
+        permits: {type: integer, format: int32}
+        of: {type: integer, format: int32}
+        holds: {type: integer, format: int32}
+        since_epoch_ms: {type: integer, format: int64}
+        waited_ms: {type: integer, format: int64}
+        remaining_ms: {type: integer, format: int64}
+        minimum_remaining_ms: {type: integer, format: int64}
+        metadata: {type: string}
+        key: {type: string}
+        holder_name: {type: string}
+        value: {type: string}
+        held_ms: {type: integer, format: int64}
     Renew:
       type: object
       additionalProperties: false
@@ -496,6 +545,9 @@ components:
         lock_key: {type: string}
         revision: {type: integer, format: int64}
         client_id: {type: string}
+        holder_name: {type: string}
+        value: {type: string, description: Never set in an event.}
+        held_ms: {type: integer, format: int64, description: Never set in an event.}
         fencing_token: {type: integer, format: int64}
         session_id: {type: string}
         mode: {type: string, enum: [exclusive, shared]}

@@ -20,10 +20,10 @@ func (m *Member) shardServer() remote.Server {
 	}
 }
 
-// Answer serves all peer calls. The argument is that of remote.Server.
-func (m *Member) Answer(lockMetrics func(batch []byte) error) {
+// Answer serves all peer calls. The arguments are those of remote.Server.
+func (m *Member) Answer(lockMetrics func(batch []byte) error, expiries func() ([]byte, error)) {
 	s := m.shardServer()
-	s.Waits, s.LockMetrics = m.Locks.Waits, lockMetrics
+	s.Waits, s.LockMetrics, s.Expiries = m.Locks.Waits, lockMetrics, expiries
 	s.TakeOver = m.Placement.TakeOver
 	s.Open, s.Provider = m.Router.Coordinates, remote.NewProviderServer(m.Router.Providing(), m.Budgets)
 	if m.Placing != nil {
@@ -75,15 +75,23 @@ func (m *Member) peerCheckedRollback(ctx context.Context) bool {
 	return checked.Load()
 }
 
-// lockPeers is the other nodes for deadlock detection.
-type lockPeers struct{ m *Member }
+// LockPeers is the other nodes, for deadlock detection and the list of expiries.
+type LockPeers struct{ m *Member }
+
+// LockPeers returns the other nodes.
+func (m *Member) LockPeers() LockPeers { return LockPeers{m} }
 
 // Nodes returns the other members.
-func (p lockPeers) Nodes() []uint64 {
+func (p LockPeers) Nodes() []uint64 {
 	return slices.DeleteFunc(p.m.Roster.Nodes(), func(node uint64) bool { return node == p.m.Roster.self })
 }
 
 // Waits returns the waits of some clients on another node.
-func (p lockPeers) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
+func (p LockPeers) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
 	return remote.Waits(ctx, p.m.Network, node, clients)
+}
+
+// Expiries returns the lock expiries that another node remembers.
+func (p LockPeers) Expiries(ctx context.Context, node uint64) ([]byte, error) {
+	return remote.Expiries(ctx, p.m.Network, node)
 }

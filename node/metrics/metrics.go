@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/latchkey-db/latchkey/api/expiries"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/config"
@@ -28,6 +29,8 @@ type Metrics struct {
 	Registry *prometheus.Registry
 	// Locks are the metrics of the lock API.
 	Locks *lockmetrics.Metrics
+	// Expiries has the recent expiries of held locks.
+	Expiries *expiries.Log
 	// ClientExpiry and PeerExpiry are for the certificates of the two kinds of ports.
 	ClientExpiry, PeerExpiry Expiry
 	// Waiting says why the node does not serve clients yet.
@@ -72,6 +75,7 @@ func New() *Metrics {
 		loading:  plain("server", "snapshot_apply_in_progress_total", "Replicas that are loading a Raft snapshot."),
 		Registry: prometheus.NewRegistry(),
 		Locks:    lockmetrics.New(),
+		Expiries: expiries.New(),
 		fsync: histogram(etcd, "disk", "wal_fsync_duration_seconds",
 			"Raft log write latency in seconds, including fsync.", prometheus.ExponentialBuckets(0.001, 2, 14)),
 		commit: histogram(etcd, "disk", "backend_commit_duration_seconds",

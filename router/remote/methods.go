@@ -95,6 +95,8 @@ const (
 	methodAttest byte = 120
 	// methodUsage carries a message of package usage.
 	methodUsage byte = 121
+	// methodExpiries asks the node for the lock expiries that it remembers.
+	methodExpiries byte = 122
 	// methodPoll carries the polls of a starting node.
 	methodPoll byte = 130
 )
@@ -151,6 +153,7 @@ var methods = [256]method{
 	methodChecked:        {node: (*Server).rollbackChecked},
 	methodAttest:         {node: (*Server).attest},
 	methodUsage:          {node: (*Server).usage},
+	methodExpiries:       {node: (*Server).expiries},
 	methodPoll:           {node: (*Server).poll},
 }
 

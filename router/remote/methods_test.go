@@ -62,6 +62,7 @@ var pinnedNumbers = map[string]int{
 	"methodProbe":              108,
 	"methodChecked":            115,
 	"methodAttest":             120,
+	"methodExpiries":           122,
 	"methodUsage":              121,
 	"methodPoll":               130,
 }

@@ -55,6 +55,19 @@ func (s *Server) usage(ctx context.Context, r *reader) ([]byte, error) {
 	return serveOpaque(ctx, s.Usage, r)
 }
 
+// Expiries calls Server.Expiries on another node.
+func Expiries(ctx context.Context, mesh Mesh, node uint64) ([]byte, error) {
+	return askOpaque(ctx, mesh, node, methodExpiries, nil)
+}
+
+func (s *Server) expiries(context.Context, *reader) ([]byte, error) {
+	if s.Expiries == nil {
+		return nil, raft.ErrStopped
+	}
+	response, err := s.Expiries()
+	return append([]byte{codeOK}, response...), err
+}
+
 // Probe calls Server.Probe on another node.
 func Probe(ctx context.Context, mesh Mesh, node uint64) ([]byte, error) {
 	return askOpaque(ctx, mesh, node, methodProbe, nil)

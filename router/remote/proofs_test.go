@@ -49,6 +49,7 @@ var proofs = map[byte]string{
 	methodProvider:           "the wrapped call's proof; a query names the index or revision that it reads at, or has the provider prove it",
 	methodPiece:              "the call whose response it continues",
 	methodReport:             "the sender's belief: it guides placement and the quota, and no client's read",
+	methodExpiries:           "diagnostics, which may be stale",
 	methodUsage:              "statistics, which may be stale",
 	methodAttest:             "the asked node alone; the caller then passes a read barrier",
 	methodChecked:            "the asked node alone; the caller then passes a read barrier",

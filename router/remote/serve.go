@@ -45,6 +45,8 @@ type Server struct {
 	RollbackChecked func() bool
 	// Usage, if not nil, is usage.Service.Serve.
 	Usage func(ctx context.Context, request []byte) ([]byte, error)
+	// Expiries, if not nil, is expiries.Log.Serve.
+	Expiries func() ([]byte, error)
 	// Attest, if not nil, is keyring.Ring.Attest.
 	Attest func(nonce []byte) []byte
 	// Probe, if not nil, returns an encoded health.Probe of this node.

@@ -137,7 +137,7 @@ func (x LockEvent_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockEvent_Kind.Descriptor instead.
 func (LockEvent_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{21, 0}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type AcquireRequest struct {
@@ -179,7 +179,10 @@ type AcquireRequest struct {
 	HoldAtLeastMs int64 `protobuf:"varint,15,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
 	// defer_minimum only reserves hold_at_least_ms. A retry without it starts the minimum. It requires
 	// request_id, and client_id or session_id.
-	DeferMinimum  bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"`
+	DeferMinimum bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"`
+	// holder_name tells operators where the request comes from, such as "HOST:PID". Unlike client_id,
+	// it has no effect on locking, so requests may share it.
+	HolderName    string `protobuf:"bytes,17,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +327,13 @@ func (x *AcquireRequest) GetDeferMinimum() bool {
 		return x.DeferMinimum
 	}
 	return false
+}
+
+func (x *AcquireRequest) GetHolderName() string {
+	if x != nil {
+		return x.HolderName
+	}
+	return ""
 }
 
 type AcquireResponse struct {
@@ -840,7 +850,7 @@ type Place struct {
 	Of           int32                  `protobuf:"varint,6,opt,name=of,proto3" json:"of,omitempty"`
 	Holds        int32                  `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
 	// since_epoch_ms is the time of the request on the receiving node's clock, and waited_ms the time
-	// since then. Both are 0 for entries of etcd's recipes.
+	// since then. Both are 0 for entries of etcd's recipes, unless details supply waited_ms.
 	SinceEpochMs int64 `protobuf:"varint,8,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"`
 	WaitedMs     int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
 	// remaining_ms is the lease's remaining time, rounded down to seconds. Only Get sets it, for
@@ -850,7 +860,14 @@ type Place struct {
 	MinimumRemainingMs int64  `protobuf:"varint,13,opt,name=minimum_remaining_ms,json=minimumRemainingMs,proto3" json:"minimum_remaining_ms,omitempty"`
 	Metadata           string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	// key is the entry's key in the store.
-	Key           []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"`
+	Key        []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"`
+	HolderName string `protobuf:"bytes,14,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
+	// The remaining fields are details: see GetRequest.
+	// value is the start of a value that etcd's API wrote, such as an election candidate's.
+	Value string `protobuf:"bytes,15,opt,name=value,proto3" json:"value,omitempty"`
+	// held_ms is how long a holder has had the lock, to within a second or 1%. It is absent if the node
+	// does not know. It includes the wait if the history at the grant has been compacted.
+	HeldMs        *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,6 +991,27 @@ func (x *Place) GetKey() []byte {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *Place) GetHolderName() string {
+	if x != nil {
+		return x.HolderName
+	}
+	return ""
+}
+
+func (x *Place) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *Place) GetHeldMs() int64 {
+	if x != nil && x.HeldMs != nil {
+		return *x.HeldMs
+	}
+	return 0
 }
 
 type RenewRequest struct {
@@ -1326,8 +1364,11 @@ func (x *ValidateResponse) GetHolders() []*Place {
 }
 
 type GetRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LockKey       string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// details adds value and held_ms, and waited_ms for the entries of etcd's recipes. It covers the
+	// first 64 entries, as far as a second of further reads allows.
+	Details       bool `protobuf:"varint,2,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1367,6 +1408,13 @@ func (x *GetRequest) GetLockKey() string {
 		return x.LockKey
 	}
 	return ""
+}
+
+func (x *GetRequest) GetDetails() bool {
+	if x != nil {
+		return x.Details
+	}
+	return false
 }
 
 type Lock struct {
@@ -1476,7 +1524,7 @@ type ListRequest struct {
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// by_waiters sorts by the number of waiters, highest first, instead of by name.
 	ByWaiters bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
-	// holder selects the locks that have a holder whose client ID or metadata contains this text.
+	// holder selects the locks that have a holder whose client ID, name or metadata contains this text.
 	Holder        string `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1685,6 +1733,202 @@ func (x *LockSummary) GetMinimumHold() bool {
 	return false
 }
 
+type ListExpiriesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// prefix selects the locks whose names start with it, and lock_key selects one lock.
+	Prefix  string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	LockKey string `protobuf:"bytes,2,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// limit is at most 1000. 0 means 100.
+	Limit         int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExpiriesRequest) Reset() {
+	*x = ListExpiriesRequest{}
+	mi := &file_latchkey_v1_locks_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExpiriesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExpiriesRequest) ProtoMessage() {}
+
+func (x *ListExpiriesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_locks_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExpiriesRequest.ProtoReflect.Descriptor instead.
+func (*ListExpiriesRequest) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListExpiriesRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ListExpiriesRequest) GetLockKey() string {
+	if x != nil {
+		return x.LockKey
+	}
+	return ""
+}
+
+func (x *ListExpiriesRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListExpiriesResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Expiries []*Expiry              `protobuf:"bytes,1,rep,name=expiries,proto3" json:"expiries,omitempty"`
+	// more is set if older expiries were left out.
+	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// silent_nodes counts the nodes that did not respond, whose expiries may be missing.
+	SilentNodes   int32 `protobuf:"varint,3,opt,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListExpiriesResponse) Reset() {
+	*x = ListExpiriesResponse{}
+	mi := &file_latchkey_v1_locks_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListExpiriesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListExpiriesResponse) ProtoMessage() {}
+
+func (x *ListExpiriesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_locks_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListExpiriesResponse.ProtoReflect.Descriptor instead.
+func (*ListExpiriesResponse) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ListExpiriesResponse) GetExpiries() []*Expiry {
+	if x != nil {
+		return x.Expiries
+	}
+	return nil
+}
+
+func (x *ListExpiriesResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+func (x *ListExpiriesResponse) GetSilentNodes() int32 {
+	if x != nil {
+		return x.SilentNodes
+	}
+	return 0
+}
+
+// Expiry is a holder whose lease has expired.
+type Expiry struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// holder is its queue entry with details, as of the expiry.
+	Holder *Place `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
+	// revision deleted the entry.
+	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// age_ms is the time since the expiry.
+	AgeMs         int64 `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Expiry) Reset() {
+	*x = Expiry{}
+	mi := &file_latchkey_v1_locks_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Expiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Expiry) ProtoMessage() {}
+
+func (x *Expiry) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_locks_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Expiry.ProtoReflect.Descriptor instead.
+func (*Expiry) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Expiry) GetLockKey() string {
+	if x != nil {
+		return x.LockKey
+	}
+	return ""
+}
+
+func (x *Expiry) GetHolder() *Place {
+	if x != nil {
+		return x.Holder
+	}
+	return nil
+}
+
+func (x *Expiry) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Expiry) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
 type WatchRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
@@ -1696,7 +1940,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[19]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +1952,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[19]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +1965,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{19}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchRequest) GetLockKey() string {
@@ -1750,7 +1994,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[20]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1762,7 +2006,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[20]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1775,7 +2019,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{20}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchResponse) GetRevision() int64 {
@@ -1808,7 +2052,7 @@ type LockEvent struct {
 
 func (x *LockEvent) Reset() {
 	*x = LockEvent{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[21]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +2064,7 @@ func (x *LockEvent) String() string {
 func (*LockEvent) ProtoMessage() {}
 
 func (x *LockEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[21]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +2077,7 @@ func (x *LockEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEvent.ProtoReflect.Descriptor instead.
 func (*LockEvent) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{21}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LockEvent) GetKind() LockEvent_Kind {
@@ -1875,7 +2119,7 @@ type ForceReleaseRequest struct {
 
 func (x *ForceReleaseRequest) Reset() {
 	*x = ForceReleaseRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[22]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +2131,7 @@ func (x *ForceReleaseRequest) String() string {
 func (*ForceReleaseRequest) ProtoMessage() {}
 
 func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[22]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +2144,7 @@ func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ForceReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{22}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ForceReleaseRequest) GetLockKey() string {
@@ -1932,7 +2176,7 @@ type ForceReleaseResponse struct {
 
 func (x *ForceReleaseResponse) Reset() {
 	*x = ForceReleaseResponse{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[23]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2188,7 @@ func (x *ForceReleaseResponse) String() string {
 func (*ForceReleaseResponse) ProtoMessage() {}
 
 func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[23]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2201,7 @@ func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{23}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{26}
 }
 
 type OpenSessionRequest struct {
@@ -1974,7 +2218,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[24]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1986,7 +2230,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[24]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1999,7 +2243,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{24}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *OpenSessionRequest) GetClientId() string {
@@ -2034,7 +2278,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[25]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2290,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[25]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2303,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{25}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Session) GetSessionId() int64 {
@@ -2092,7 +2336,7 @@ type RenewSessionRequest struct {
 
 func (x *RenewSessionRequest) Reset() {
 	*x = RenewSessionRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[26]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2348,7 @@ func (x *RenewSessionRequest) String() string {
 func (*RenewSessionRequest) ProtoMessage() {}
 
 func (x *RenewSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[26]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2361,7 @@ func (x *RenewSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewSessionRequest.ProtoReflect.Descriptor instead.
 func (*RenewSessionRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{26}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RenewSessionRequest) GetSessionId() int64 {
@@ -2136,7 +2380,7 @@ type CloseSessionRequest struct {
 
 func (x *CloseSessionRequest) Reset() {
 	*x = CloseSessionRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[27]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2392,7 @@ func (x *CloseSessionRequest) String() string {
 func (*CloseSessionRequest) ProtoMessage() {}
 
 func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[27]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2405,7 @@ func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionRequest.ProtoReflect.Descriptor instead.
 func (*CloseSessionRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{27}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CloseSessionRequest) GetSessionId() int64 {
@@ -2179,7 +2423,7 @@ type CloseSessionResponse struct {
 
 func (x *CloseSessionResponse) Reset() {
 	*x = CloseSessionResponse{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[28]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2191,7 +2435,7 @@ func (x *CloseSessionResponse) String() string {
 func (*CloseSessionResponse) ProtoMessage() {}
 
 func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[28]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2204,14 +2448,14 @@ func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionResponse.ProtoReflect.Descriptor instead.
 func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{28}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{31}
 }
 
 var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x89\x04\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xaa\x04\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
@@ -2231,7 +2475,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\x12!\n" +
 	"\fskip_renewal\x18\x0e \x01(\bR\vskipRenewal\x12'\n" +
 	"\x10hold_at_least_ms\x18\x0f \x01(\x03R\rholdAtLeastMs\x12#\n" +
-	"\rdefer_minimum\x18\x10 \x01(\bR\fdeferMinimum\"\xc1\x02\n" +
+	"\rdefer_minimum\x18\x10 \x01(\bR\fdeferMinimum\x12\x1f\n" +
+	"\vholder_name\x18\x11 \x01(\tR\n" +
+	"holderName\"\xc1\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2270,7 +2516,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12'\n" +
-	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\x95\x03\n" +
+	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\xf6\x03\n" +
 	"\x05Place\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x1d\n" +
@@ -2286,7 +2532,13 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x14minimum_remaining_ms\x18\r \x01(\x03R\x12minimumRemainingMs\x12\x1a\n" +
 	"\bmetadata\x18\n" +
 	" \x01(\tR\bmetadata\x12\x10\n" +
-	"\x03key\x18\v \x01(\fR\x03key\"\x91\x01\n" +
+	"\x03key\x18\v \x01(\fR\x03key\x12\x1f\n" +
+	"\vholder_name\x18\x0e \x01(\tR\n" +
+	"holderName\x12\x14\n" +
+	"\x05value\x18\x0f \x01(\tR\x05value\x12\x1c\n" +
+	"\aheld_ms\x18\x10 \x01(\x03H\x00R\x06heldMs\x88\x01\x01B\n" +
+	"\n" +
+	"\b_held_ms\"\x91\x01\n" +
 	"\fRenewRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
@@ -2310,10 +2562,11 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\"V\n" +
 	"\x10ValidateResponse\x12\x14\n" +
 	"\x05valid\x18\x01 \x01(\bR\x05valid\x12,\n" +
-	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\"'\n" +
+	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\"A\n" +
 	"\n" +
 	"GetRequest\x12\x19\n" +
-	"\block_key\x18\x01 \x01(\tR\alockKey\"\x80\x02\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x18\n" +
+	"\adetails\x18\x02 \x01(\bR\adetails\"\x80\x02\n" +
 	"\x04Lock\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12,\n" +
@@ -2339,7 +2592,20 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x18\n" +
 	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
 	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"N\n" +
+	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"^\n" +
+	"\x13ListExpiriesRequest\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x19\n" +
+	"\block_key\x18\x02 \x01(\tR\alockKey\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\"~\n" +
+	"\x14ListExpiriesResponse\x12/\n" +
+	"\bexpiries\x18\x01 \x03(\v2\x13.latchkey.v1.ExpiryR\bexpiries\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12!\n" +
+	"\fsilent_nodes\x18\x03 \x01(\x05R\vsilentNodes\"\x82\x01\n" +
+	"\x06Expiry\x12\x19\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\x12*\n" +
+	"\x06holder\x18\x02 \x01(\v2\x12.latchkey.v1.PlaceR\x06holder\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x15\n" +
+	"\x06age_ms\x18\x04 \x01(\x03R\x05ageMs\"N\n" +
 	"\fWatchRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfrom_revision\x18\x02 \x01(\x03R\ffromRevision\"[\n" +
@@ -2386,7 +2652,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tEXCLUSIVE\x10\x01\x12\n" +
 	"\n" +
-	"\x06SHARED\x10\x022\xd4\x06\n" +
+	"\x06SHARED\x10\x022\xa9\a\n" +
 	"\x05Locks\x12D\n" +
 	"\aAcquire\x12\x1b.latchkey.v1.AcquireRequest\x1a\x1c.latchkey.v1.AcquireResponse\x12L\n" +
 	"\rAcquireStream\x12\x1b.latchkey.v1.AcquireRequest\x1a\x1c.latchkey.v1.AcquireProgress0\x01\x12>\n" +
@@ -2394,7 +2660,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\aRelease\x12\x1b.latchkey.v1.ReleaseRequest\x1a\x1c.latchkey.v1.ReleaseResponse\x12G\n" +
 	"\bValidate\x12\x1c.latchkey.v1.ValidateRequest\x1a\x1d.latchkey.v1.ValidateResponse\x121\n" +
 	"\x03Get\x12\x17.latchkey.v1.GetRequest\x1a\x11.latchkey.v1.Lock\x12;\n" +
-	"\x04List\x12\x18.latchkey.v1.ListRequest\x1a\x19.latchkey.v1.ListResponse\x12@\n" +
+	"\x04List\x12\x18.latchkey.v1.ListRequest\x1a\x19.latchkey.v1.ListResponse\x12S\n" +
+	"\fListExpiries\x12 .latchkey.v1.ListExpiriesRequest\x1a!.latchkey.v1.ListExpiriesResponse\x12@\n" +
 	"\x05Watch\x12\x19.latchkey.v1.WatchRequest\x1a\x1a.latchkey.v1.WatchResponse0\x01\x12S\n" +
 	"\fForceRelease\x12 .latchkey.v1.ForceReleaseRequest\x1a!.latchkey.v1.ForceReleaseResponse\x12D\n" +
 	"\vOpenSession\x12\x1f.latchkey.v1.OpenSessionRequest\x1a\x14.latchkey.v1.Session\x12F\n" +
@@ -2414,7 +2681,7 @@ func file_latchkey_v1_locks_proto_rawDescGZIP() []byte {
 }
 
 var file_latchkey_v1_locks_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_latchkey_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_latchkey_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_latchkey_v1_locks_proto_goTypes = []any{
 	(Mode)(0),                    // 0: latchkey.v1.Mode
 	(LockEvent_Kind)(0),          // 1: latchkey.v1.LockEvent.Kind
@@ -2437,16 +2704,19 @@ var file_latchkey_v1_locks_proto_goTypes = []any{
 	(*ListRequest)(nil),          // 18: latchkey.v1.ListRequest
 	(*ListResponse)(nil),         // 19: latchkey.v1.ListResponse
 	(*LockSummary)(nil),          // 20: latchkey.v1.LockSummary
-	(*WatchRequest)(nil),         // 21: latchkey.v1.WatchRequest
-	(*WatchResponse)(nil),        // 22: latchkey.v1.WatchResponse
-	(*LockEvent)(nil),            // 23: latchkey.v1.LockEvent
-	(*ForceReleaseRequest)(nil),  // 24: latchkey.v1.ForceReleaseRequest
-	(*ForceReleaseResponse)(nil), // 25: latchkey.v1.ForceReleaseResponse
-	(*OpenSessionRequest)(nil),   // 26: latchkey.v1.OpenSessionRequest
-	(*Session)(nil),              // 27: latchkey.v1.Session
-	(*RenewSessionRequest)(nil),  // 28: latchkey.v1.RenewSessionRequest
-	(*CloseSessionRequest)(nil),  // 29: latchkey.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil), // 30: latchkey.v1.CloseSessionResponse
+	(*ListExpiriesRequest)(nil),  // 21: latchkey.v1.ListExpiriesRequest
+	(*ListExpiriesResponse)(nil), // 22: latchkey.v1.ListExpiriesResponse
+	(*Expiry)(nil),               // 23: latchkey.v1.Expiry
+	(*WatchRequest)(nil),         // 24: latchkey.v1.WatchRequest
+	(*WatchResponse)(nil),        // 25: latchkey.v1.WatchResponse
+	(*LockEvent)(nil),            // 26: latchkey.v1.LockEvent
+	(*ForceReleaseRequest)(nil),  // 27: latchkey.v1.ForceReleaseRequest
+	(*ForceReleaseResponse)(nil), // 28: latchkey.v1.ForceReleaseResponse
+	(*OpenSessionRequest)(nil),   // 29: latchkey.v1.OpenSessionRequest
+	(*Session)(nil),              // 30: latchkey.v1.Session
+	(*RenewSessionRequest)(nil),  // 31: latchkey.v1.RenewSessionRequest
+	(*CloseSessionRequest)(nil),  // 32: latchkey.v1.CloseSessionRequest
+	(*CloseSessionResponse)(nil), // 33: latchkey.v1.CloseSessionResponse
 }
 var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	0,  // 0: latchkey.v1.AcquireRequest.mode:type_name -> latchkey.v1.Mode
@@ -2461,38 +2731,42 @@ var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	9,  // 9: latchkey.v1.Lock.waiters:type_name -> latchkey.v1.Place
 	20, // 10: latchkey.v1.ListResponse.locks:type_name -> latchkey.v1.LockSummary
 	9,  // 11: latchkey.v1.LockSummary.holders:type_name -> latchkey.v1.Place
-	23, // 12: latchkey.v1.WatchResponse.events:type_name -> latchkey.v1.LockEvent
-	1,  // 13: latchkey.v1.LockEvent.kind:type_name -> latchkey.v1.LockEvent.Kind
-	9,  // 14: latchkey.v1.LockEvent.place:type_name -> latchkey.v1.Place
-	2,  // 15: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
-	2,  // 16: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
-	10, // 17: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
-	12, // 18: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
-	14, // 19: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
-	16, // 20: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
-	18, // 21: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
-	21, // 22: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
-	24, // 23: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
-	26, // 24: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
-	28, // 25: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
-	29, // 26: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
-	3,  // 27: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
-	6,  // 28: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
-	11, // 29: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
-	13, // 30: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
-	15, // 31: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
-	17, // 32: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
-	19, // 33: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
-	22, // 34: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
-	25, // 35: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
-	27, // 36: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
-	27, // 37: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
-	30, // 38: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
-	27, // [27:39] is the sub-list for method output_type
-	15, // [15:27] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	23, // 12: latchkey.v1.ListExpiriesResponse.expiries:type_name -> latchkey.v1.Expiry
+	9,  // 13: latchkey.v1.Expiry.holder:type_name -> latchkey.v1.Place
+	26, // 14: latchkey.v1.WatchResponse.events:type_name -> latchkey.v1.LockEvent
+	1,  // 15: latchkey.v1.LockEvent.kind:type_name -> latchkey.v1.LockEvent.Kind
+	9,  // 16: latchkey.v1.LockEvent.place:type_name -> latchkey.v1.Place
+	2,  // 17: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
+	2,  // 18: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
+	10, // 19: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
+	12, // 20: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
+	14, // 21: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
+	16, // 22: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
+	18, // 23: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
+	21, // 24: latchkey.v1.Locks.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
+	24, // 25: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
+	27, // 26: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
+	29, // 27: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
+	31, // 28: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
+	32, // 29: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
+	3,  // 30: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
+	6,  // 31: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
+	11, // 32: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
+	13, // 33: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
+	15, // 34: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
+	17, // 35: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
+	19, // 36: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
+	22, // 37: latchkey.v1.Locks.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
+	25, // 38: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
+	28, // 39: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
+	30, // 40: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
+	30, // 41: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
+	33, // 42: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
+	30, // [30:43] is the sub-list for method output_type
+	17, // [17:30] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_locks_proto_init() }
@@ -2504,14 +2778,15 @@ func file_latchkey_v1_locks_proto_init() {
 		(*AcquireProgress_Position)(nil),
 		(*AcquireProgress_Response)(nil),
 	}
-	file_latchkey_v1_locks_proto_msgTypes[21].OneofWrappers = []any{}
+	file_latchkey_v1_locks_proto_msgTypes[7].OneofWrappers = []any{}
+	file_latchkey_v1_locks_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_locks_proto_rawDesc), len(file_latchkey_v1_locks_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

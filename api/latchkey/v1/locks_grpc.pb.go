@@ -26,6 +26,7 @@ const (
 	Locks_Validate_FullMethodName      = "/latchkey.v1.Locks/Validate"
 	Locks_Get_FullMethodName           = "/latchkey.v1.Locks/Get"
 	Locks_List_FullMethodName          = "/latchkey.v1.Locks/List"
+	Locks_ListExpiries_FullMethodName  = "/latchkey.v1.Locks/ListExpiries"
 	Locks_Watch_FullMethodName         = "/latchkey.v1.Locks/Watch"
 	Locks_ForceRelease_FullMethodName  = "/latchkey.v1.Locks/ForceRelease"
 	Locks_OpenSession_FullMethodName   = "/latchkey.v1.Locks/OpenSession"
@@ -62,6 +63,9 @@ type LocksClient interface {
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*Lock, error)
 	// List returns a page of the locks that are in use.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
+	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
+	// locks that the caller may read.
+	ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
@@ -161,6 +165,16 @@ func (c *locksClient) List(ctx context.Context, in *ListRequest, opts ...grpc.Ca
 	return out, nil
 }
 
+func (c *locksClient) ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListExpiriesResponse)
+	err := c.cc.Invoke(ctx, Locks_ListExpiries_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *locksClient) Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Locks_ServiceDesc.Streams[1], Locks_Watch_FullMethodName, cOpts...)
@@ -249,6 +263,9 @@ type LocksServer interface {
 	Get(context.Context, *GetRequest) (*Lock, error)
 	// List returns a page of the locks that are in use.
 	List(context.Context, *ListRequest) (*ListResponse, error)
+	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
+	// locks that the caller may read.
+	ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
@@ -289,6 +306,9 @@ func (UnimplementedLocksServer) Get(context.Context, *GetRequest) (*Lock, error)
 }
 func (UnimplementedLocksServer) List(context.Context, *ListRequest) (*ListResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+}
+func (UnimplementedLocksServer) ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListExpiries not implemented")
 }
 func (UnimplementedLocksServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -445,6 +465,24 @@ func _Locks_List_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Locks_ListExpiries_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListExpiriesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LocksServer).ListExpiries(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Locks_ListExpiries_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LocksServer).ListExpiries(ctx, req.(*ListExpiriesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Locks_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -558,6 +596,10 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "List",
 			Handler:    _Locks_List_Handler,
+		},
+		{
+			MethodName: "ListExpiries",
+			Handler:    _Locks_ListExpiries_Handler,
 		},
 		{
 			MethodName: "ForceRelease",

@@ -12,6 +12,7 @@ import (
 // QueueEntry is a queue entry: a holder or a waiter.
 type QueueEntry struct {
 	ClientID     string `json:"client_id"`
+	HolderName   string `json:"holder_name,omitempty"`
 	FencingToken int64  `json:"fencing_token"`
 	SessionID    string `json:"session_id"`
 	Mode         string `json:"mode,omitempty"`
@@ -20,9 +21,11 @@ type QueueEntry struct {
 	Holds        int32  `json:"holds"`
 	SinceEpochMS int64  `json:"since_epoch_ms"`
 	WaitedMS     int64  `json:"waited_ms"`
+	HeldMS       *int64 `json:"held_ms,omitempty"`
 	RemainingMS  *int64 `json:"remaining_ms,omitempty"`
 	MinimumMS    int64  `json:"minimum_remaining_ms,omitempty"`
 	Metadata     string `json:"metadata,omitempty"`
+	Value        string `json:"value,omitempty"`
 	Key          string `json:"key"`
 }
 
@@ -56,6 +59,14 @@ type Event struct {
 	AgeMs  *int64 `json:"age_ms,omitempty"`
 }
 
+// Expiry is a holder whose lease has expired.
+type Expiry struct {
+	LockKey  string `json:"lock_key"`
+	AgeMS    int64  `json:"age_ms"`
+	Revision int64  `json:"revision"`
+	QueueEntry
+}
+
 // SessionName formats a session ID in hexadecimal, because many JSON parsers round 64-bit numbers.
 func SessionName(id int64) string { return strconv.FormatInt(id, 16) }
 
@@ -65,6 +76,10 @@ func QueueEntryOf(p *latchkeyv1.Place) QueueEntry {
 		ClientID: p.GetClientId(), FencingToken: p.GetFencingToken(), SessionID: SessionName(p.GetSessionId()),
 		Permits: p.GetPermits(), Of: p.GetOf(), Holds: p.GetHolds(), SinceEpochMS: p.GetSinceEpochMs(),
 		WaitedMS: p.GetWaitedMs(), Metadata: p.GetMetadata(), Key: strings.ToValidUTF8(string(p.GetKey()), "\uFFFD"),
+		HolderName: p.GetHolderName(), Value: p.GetValue(),
+	}
+	if p != nil {
+		entry.HeldMS = p.HeldMs
 	}
 	if p.GetMode() != latchkeyv1.Mode_MODE_UNSPECIFIED {
 		entry.Mode = strings.ToLower(p.GetMode().String())
@@ -99,6 +114,11 @@ func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 		LockKey: l.GetLockKey(), Holders: QueueEntriesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken(),
 		MinimumHold: l.GetMinimumHold(),
 	}
+}
+
+// ExpiryOf converts an expiry.
+func ExpiryOf(e *latchkeyv1.Expiry) Expiry {
+	return Expiry{LockKey: e.GetLockKey(), AgeMS: e.GetAgeMs(), Revision: e.GetRevision(), QueueEntry: QueueEntryOf(e.GetHolder())}
 }
 
 // EventOf converts an event of the named lock.

@@ -29,6 +29,8 @@ type Entry struct {
 	// Client is the name that the client gave. It is empty if the client gave none, or uses etcd's
 	// API.
 	Client string `json:"client,omitempty"`
+	// HolderName describes the client to operators, and has no effect on locking.
+	HolderName string `json:"name,omitempty"`
 	// Mode is Exclusive or Shared. For a semaphore, Permits is the number of requested permits and Of
 	// the capacity. Both are 0 otherwise.
 	Mode    Mode `json:"mode,omitempty"`

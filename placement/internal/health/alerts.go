@@ -165,7 +165,7 @@ func (c *checking) checkLocks() {
 		to.add(fmt.Sprintf("%.0f of %.0f acquire requests failed in the last 5 minutes", failed.Increase, all.Increase), "see the clients' errors and the nodes' logs")
 	}
 	if n := c.sum(vitals.Expiries).Increase; n >= manyExpiries {
-		c.warnings.add(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "look for clients that crash or pause, or raise their TTLs")
+		c.warnings.add(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "run latchkey locks expired, and look for clients that crash or pause, or raise their TTLs")
 	}
 	if c.sum(vitals.Deadlocks).Increase > 0 {
 		c.warnings.add("clients deadlocked in the last 15 minutes", "make them acquire their locks in one order")

@@ -1,0 +1,200 @@
+package expiries
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
+	"github.com/latchkey-db/latchkey/lock"
+)
+
+// node is a log with its recorder, over a history in which no queue changes.
+type node struct {
+	*Log
+
+	queues     map[string]*lock.Queue
+	queueReads int
+	metadata   string
+	// Revisions up to replayed have an unknown age.
+	replayed int64
+	lines    bytes.Buffer
+	stop     func()
+}
+
+func start(t *testing.T) *node {
+	t.Helper()
+	n := &node{Log: New(), queues: make(map[string]*lock.Queue)}
+	recorder := &Recorder{Log: n.Log, History: n, Timeline: n, Describe: n.describe, Logger: slog.New(slog.NewTextHandler(&n.lines, nil))}
+	n.stop = lifetime.Start(recorder.Run).Stop
+	t.Cleanup(n.stop)
+	return n
+}
+
+// queue creates a queue with one holder, and returns its keys.
+func (n *node) queue(name string, entries int) (keys []string) {
+	q := &lock.Queue{Name: name}
+	for i := range entries {
+		ref := lock.EntryRef{Key: fmt.Sprintf("%s/%x", name, i), Token: int64(i + 1)}
+		q.Entries, keys = append(q.Entries, lock.Standing{EntryRef: ref, Holds: i == 0}), append(keys, ref.Key)
+	}
+	n.queues[name] = q
+	return keys
+}
+
+func (n *node) EntryAt(_ context.Context, key string, _ int64) (string, lock.EntryRef, error) {
+	name, _, _ := strings.Cut(key, "/")
+	if q := n.queues[name]; q != nil {
+		return name, q.Entries[slices.IndexFunc(q.Entries, func(e lock.Standing) bool { return e.Key == key })].EntryRef, nil
+	}
+	return "", lock.EntryRef{}, errors.New("compacted")
+}
+
+func (n *node) QueueAt(_ context.Context, name string, _ int64) (*lock.Queue, error) {
+	n.queueReads++
+	return n.queues[name], nil
+}
+
+func (n *node) Age(rev int64, _ time.Time) (time.Duration, bool) { return 0, rev > n.replayed }
+
+func (n *node) describe(_ context.Context, _ *lock.Queue, e *lock.Standing, _ time.Time) *latchkeyv1.Place {
+	return &latchkeyv1.Place{
+		Key: []byte(e.Key), FencingToken: e.Token, HolderName: "web:7", HeldMs: new(int64(1500)), Value: "secret", Metadata: n.metadata,
+	}
+}
+
+// finish waits for the recorder's last line, and returns its log.
+func (n *node) finish() string {
+	time.Sleep(time.Minute)
+	n.stop()
+	return n.lines.String()
+}
+
+func names(all []*latchkeyv1.Expiry) (locks []string) {
+	for _, e := range all {
+		locks = append(locks, e.GetLockKey())
+	}
+	return locks
+}
+
+func TestCrashedFleetCostsFewReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		for i, key := range n.queue("a", 4*roundKeys) {
+			n.KeyExpired([]byte(key), int64(10_000+i), true)
+		}
+		log := n.finish()
+		if got := names(n.recent()); !slices.Equal(got, []string{"a"}) || n.queueReads > 5 {
+			t.Errorf("recorded %v after %d reads of the queue", got, n.queueReads)
+		}
+		if !strings.Contains(log, "lock=a holder=web:7 token=1 held=1.5s") || strings.Count(log, "\n") != 1 || strings.Contains(log, "secret") {
+			t.Errorf("the log is:\n%s", log)
+		}
+	})
+}
+
+func TestFollowersRecordSilentlyAndSkipTheirReplay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		n.replayed = 10
+		old, fresh := n.queue("old", 1), n.queue("fresh", 1)
+		n.KeyExpired([]byte(old[0]), 10, false)
+		n.KeyExpired([]byte(fresh[0]), 11, false)
+		log := n.finish()
+		all := n.recent()
+		if !slices.Equal(names(all), []string{"fresh"}) || log != "" {
+			t.Fatalf("recorded %v, and logged %q", names(all), log)
+		}
+		if got := all[0].GetAgeMs(); got != time.Minute.Milliseconds() {
+			t.Errorf("the age is %d ms", got)
+		}
+	})
+}
+
+func TestMassExpiryIsBoundedAndCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		const locks = maxPending + 1000
+		var keys []string
+		for i := range locks {
+			keys = append(keys, n.queue(fmt.Sprint("l", i), 1)...)
+		}
+		for i, key := range append(keys, "unreadable/1", "no/entry") {
+			n.KeyExpired([]byte(key), int64(i+2), true)
+		}
+		named, counted := 0, 0
+		for line := range strings.Lines(n.finish()) {
+			var omitted, unexamined int
+			if _, counts, ok := strings.Cut(line, " omitted="); !ok {
+				named++
+			} else if _, err := fmt.Sscanf(counts, "%d unexamined=%d", &omitted, &unexamined); err != nil {
+				t.Fatal(err)
+			}
+			counted += omitted + unexamined
+		}
+		if named < lineBurst || named > lineBurst+10 || named+counted != locks+1 || len(n.recent()) != maxRecords {
+			t.Errorf("%d expiries are named, %d counted and %d kept", named, counted, len(n.recent()))
+		}
+	})
+}
+
+func TestRecordsAreBoundedByBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		n.metadata = strings.Repeat("m", lock.MaxMetadata)
+		var keys []string
+		for i := range maxRecords {
+			keys = append(keys, n.queue(fmt.Sprint("l", i), 1)...)
+		}
+		for i, key := range keys {
+			n.KeyExpired([]byte(key), int64(i+2), false)
+		}
+		n.finish()
+		kept := names(n.recent())
+		if len(kept) > maxRecordBytes/lock.MaxMetadata || kept[len(kept)-1] != fmt.Sprint("l", maxRecords-1) {
+			t.Errorf("%d records are kept, up to %s", len(kept), kept[len(kept)-1])
+		}
+	})
+}
+
+// cluster has the other nodes. A nil one is frozen.
+type cluster []*node
+
+func (c cluster) Nodes() (ids []uint64) {
+	for i := range c {
+		ids = append(ids, uint64(i))
+	}
+	return ids
+}
+
+func (c cluster) Expiries(ctx context.Context, id uint64) ([]byte, error) {
+	if c[id] == nil {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return c[id].Serve()
+}
+
+func TestCollectMergesReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own, other := start(t), start(t)
+		for n, name := range map[*node]string{own: "own", other: "other"} {
+			shared, alone := n.queue("shared", 1), n.queue(name, 1)
+			n.KeyExpired([]byte(shared[0]), 4, false)
+			n.KeyExpired([]byte(alone[0]), int64(len(name)), false)
+			n.finish()
+		}
+		resp := own.Collect(t.Context(), cluster{other, nil})
+		if got := names(resp.GetExpiries()); !slices.Equal(got, []string{"other", "shared", "own"}) || resp.GetSilentNodes() != 1 {
+			t.Errorf("got %v and %d silent nodes", got, resp.GetSilentNodes())
+		}
+	})
+}

@@ -1,0 +1,122 @@
+// Package expiries records the holders whose leases have expired, for the log and for operators' queries.
+//
+// A replica only notes the keys that an expiry deletes. A background task then reads the history to find the holders
+// among them. The records are kept in memory, and nothing in the lock protocol depends on them. See
+// docs/design/locks.md#expiry-records.
+//
+// This package is not a public API.
+package expiries
+
+import (
+	"sync"
+	"time"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/lock"
+)
+
+// Bounds of the keys that wait to be examined, and of the records that a node keeps.
+const (
+	maxPending, maxPendingBytes = 10_000, 1 << 20
+	maxRecords, maxRecordBytes  = 1000, 1 << 20
+)
+
+// Log has a node's recent expiries. It is safe for concurrent use.
+type Log struct {
+	// wake is readable if keys may be pending.
+	wake chan struct{}
+
+	// mu protects the remaining fields.
+	mu           sync.Mutex
+	pending      []expiredKey
+	pendingBytes int
+	// skipped counts the keys that this node should have examined for its log, but could not.
+	skipped int
+	// records are oldest first.
+	records     []record
+	recordBytes int
+}
+
+// expiredKey is a key that revision rev has deleted.
+type expiredKey struct {
+	key string
+	rev int64
+	// at is when the replica applied the expiry, and leading says that it led its shard then.
+	at      time.Time
+	leading bool
+}
+
+// record is an expiry without its age.
+type record struct {
+	expiry *latchkeyv1.Expiry
+	at     time.Time
+	size   int
+}
+
+// New returns an empty log.
+func New() *Log { return &Log{wake: make(chan struct{}, 1)} }
+
+// KeyExpired is the method of shard.KeyObserver.
+func (l *Log) KeyExpired(key []byte, rev int64, leading bool) {
+	if !lock.MayBeEntry(key) {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.pending) >= maxPending || l.pendingBytes+len(key) > maxPendingBytes {
+		if leading {
+			l.skipped++
+		}
+		return
+	}
+	l.pending = append(l.pending, expiredKey{key: string(key), rev: rev, at: time.Now(), leading: leading})
+	l.pendingBytes += len(key)
+	l.signal()
+}
+
+func (l *Log) signal() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take removes up to n pending keys, oldest first, and resets the count of skipped keys.
+func (l *Log) take(n int) (keys []expiredKey, skipped int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n = min(n, len(l.pending))
+	keys, l.pending = l.pending[:n:n], l.pending[n:]
+	for _, k := range keys {
+		l.pendingBytes -= len(k.key)
+	}
+	if len(l.pending) > 0 {
+		l.signal()
+	}
+	skipped, l.skipped = l.skipped, 0
+	return keys, skipped
+}
+
+// add keeps a record, and drops the oldest ones beyond the bounds.
+func (l *Log) add(r record) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.records, l.recordBytes = append(l.records, r), l.recordBytes+r.size
+	for len(l.records) > maxRecords || l.recordBytes > maxRecordBytes {
+		l.recordBytes -= l.records[0].size
+		l.records[0] = record{}
+		l.records = l.records[1:]
+	}
+}
+
+// recent returns the records with their present ages.
+func (l *Log) recent() []*latchkeyv1.Expiry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := make([]*latchkeyv1.Expiry, len(l.records))
+	for i, r := range l.records {
+		e := r.expiry
+		all[i] = &latchkeyv1.Expiry{LockKey: e.LockKey, Holder: e.Holder, Revision: e.Revision, AgeMs: time.Since(r.at).Milliseconds()}
+	}
+	return all
+}

@@ -1,0 +1,78 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/base/share"
+	"github.com/latchkey-db/latchkey/keyspace"
+	"github.com/latchkey-db/latchkey/lock"
+)
+
+// maxExpiryBytes bounds a list of expiries to half of gRPC's default message limit.
+const maxExpiryBytes = 2 << 20
+
+// sharedExpiries lets concurrent callers share the requests to the other nodes.
+func (s *Server) sharedExpiries() *share.Share[struct{}, *latchkeyv1.ListExpiriesResponse] {
+	return &share.Share[struct{}, *latchkeyv1.ListExpiriesResponse]{
+		Join: share.Same[struct{}],
+		Ask: func(ctx context.Context, _ struct{}) (*latchkeyv1.ListExpiriesResponse, error) {
+			return s.config.Expiries.Collect(ctx, s.config.Peers), nil
+		},
+		Go: func(fn func(context.Context)) error {
+			if started := s.background.Go(fn); !started {
+				return keyspace.ErrStopping
+			}
+			return nil
+		},
+	}
+}
+
+// ListExpiries returns the recent expiries of the locks that the caller may read.
+func (s *locksService) ListExpiries(ctx context.Context, r *latchkeyv1.ListExpiriesRequest) (*latchkeyv1.ListExpiriesResponse, error) {
+	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
+		if r.GetLimit() < 0 || r.GetLimit() > lock.MaxListed {
+			return nil, &lock.FieldError{Field: "limit", Reason: fmt.Sprintf("must be from 1 to %d", lock.MaxListed)}
+		}
+		if err := s.gate.Require(ctx, keyspace.NeedUser); err != nil {
+			return nil, err
+		}
+		all, err := s.expiries.Get(ctx, struct{}{})
+		if err != nil {
+			return nil, err
+		}
+		readable, err := s.gate.Readable(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return selectExpiries(all, r, readable), nil
+	})
+}
+
+// selectExpiries applies a request to the expiries of all nodes. It takes a lock's name from its holder's key, because
+// lock_key cannot carry invalid UTF-8.
+func selectExpiries(
+	all *latchkeyv1.ListExpiriesResponse, r *latchkeyv1.ListExpiriesRequest, readable func(prefix []byte) bool,
+) *latchkeyv1.ListExpiriesResponse {
+	resp := &latchkeyv1.ListExpiriesResponse{SilentNodes: all.GetSilentNodes()}
+	limit, size := cmp.Or(int(r.GetLimit()), defaultListed), 0
+	for _, e := range all.GetExpiries() {
+		queue := keys.Directory(e.GetHolder().GetKey())
+		wanted := bytes.HasPrefix(queue, []byte(r.GetPrefix())) && (r.GetLockKey() == "" || string(queue) == r.GetLockKey()+"/")
+		if !wanted || !readable(queue) {
+			continue
+		}
+		if len(resp.Expiries) == limit || size > maxExpiryBytes {
+			resp.More = true
+			break
+		}
+		resp.Expiries, size = append(resp.Expiries, e), size+proto.Size(e)
+	}
+	return resp
+}
