@@ -16,6 +16,8 @@ type Holder struct {
 	// Key is the key of the holder's queue entry, relative to the client's namespace.
 	Key   string
 	Token fence.Token
+	// Name is "HOST:PID" for a user of this package. The other clients put that into Client.
+	Name string
 	// Client, Metadata, Shared, Permits and Of are the options of the holder's request.
 	Client, Metadata string
 	Shared           bool
@@ -41,7 +43,7 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Holder, error) {
 		}
 		e := queue.EntryOf(kv)
 		holders = append(holders, Holder{
-			Key: string(kv.Key), Token: fence.Token(kv.CreateRevision),
+			Key: string(kv.Key), Token: fence.Token(kv.CreateRevision), Name: e.HolderName,
 			Client: e.Client, Metadata: e.Metadata, Shared: e.Mode == queue.Shared, Permits: e.Permits, Of: e.Of,
 		})
 	}

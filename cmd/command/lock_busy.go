@@ -73,7 +73,7 @@ func (f *lockFlags) holders(ctx context.Context, c *client.Client) ([]*latchkeyv
 	holders, err := c.Holders(ctx, f.name) // etcd has no lock service
 	var places []*latchkeyv1.Place
 	for _, h := range holders {
-		places = append(places, &latchkeyv1.Place{Key: []byte(h.Key), FencingToken: int64(h.Token), ClientId: h.Client, Metadata: h.Metadata})
+		places = append(places, &latchkeyv1.Place{Key: []byte(h.Key), FencingToken: int64(h.Token), ClientId: h.Client, HolderName: h.Name, Metadata: h.Metadata})
 	}
 	return places, err
 }
@@ -101,7 +101,7 @@ func describeHolders(holders []*latchkeyv1.Place) string {
 		if h.ClientId != "" {
 			details = fmt.Sprintf("client %q, %s", abbreviate(h.ClientId), details)
 		}
-		names = append(names, fmt.Sprintf("%q (%s)", abbreviate(cmp.Or(h.Metadata, string(h.Key))), details))
+		names = append(names, fmt.Sprintf("%q (%s)", abbreviate(cmp.Or(h.Metadata, h.HolderName, string(h.Key))), details))
 	}
 	text := strings.Join(names, ", ")
 	if more := len(holders) - len(names); more > 0 {

@@ -58,7 +58,7 @@ func locksCommand(s Streams) *cobra.Command {
 		Args: cobra.MatchAll(arguments(2, 2), in.parseToken), RunE: in.connected(s, in.forceRelease), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	force.Flags().StringVar(&in.reason, "reason", "", "reason to report to watchers")
-	return group(locks, ls, show, watch, force)
+	return group(locks, ls, show, in.expiredCommand(s), watch, force)
 }
 
 // connected wraps a subcommand with the setup of its client and printer.
@@ -136,7 +136,7 @@ func (in *inspector) page(ctx context.Context, r *latchkeyv1.ListRequest) (*latc
 
 func (in *inspector) show(ctx context.Context, args []string) error {
 	l, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.Lock, error) {
-		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0]}, anySize)
+		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0], Details: true}, anySize)
 	})
 	if err == nil {
 		in.out.lock(l)

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -98,12 +99,26 @@ func mode(p *latchkeyv1.Place) string {
 	return strings.ToLower(p.Mode.String())
 }
 
-// who is whoever has a place: the client, or where that did not say, its key.
+// who names the client of a queue entry, as well as the entry allows.
 func who(p *latchkeyv1.Place) string {
-	if p.ClientId != "" {
-		return p.ClientId
+	return cmp.Or(p.GetClientId(), p.GetHolderName(), string(p.GetKey()))
+}
+
+// metadataOf returns an entry's metadata or election value. It starts with the holder's name if who returns the client ID instead.
+func metadataOf(p *latchkeyv1.Place) string {
+	text := cmp.Or(p.GetMetadata(), p.GetValue())
+	if p.GetClientId() != "" && p.GetHolderName() != "" {
+		return strings.TrimSuffix("("+p.GetHolderName()+") "+text, " ")
 	}
-	return string(p.Key)
+	return text
+}
+
+// timeHeld returns how long a holder has had its lock, or "" if that is unknown.
+func timeHeld(p *latchkeyv1.Place) string {
+	if p.HeldMs == nil {
+		return ""
+	}
+	return (time.Duration(p.GetHeldMs()) * time.Millisecond).Round(time.Second).String()
 }
 
 // summary prints a lock of a list.
@@ -117,8 +132,8 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 	for _, h := range l.Holders {
 		names = append(names, who(h))
 		token = fmt.Sprint(h.FencingToken)
-		if h.Metadata != "" {
-			metadata = append(metadata, abbreviate(h.Metadata))
+		if text := metadataOf(h); text != "" {
+			metadata = append(metadata, abbreviate(text))
 		}
 	}
 	if l.DelayedToken != 0 {
@@ -146,7 +161,7 @@ func (p *printer) lock(l *latchkeyv1.Lock) {
 	}
 	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING", "METADATA")
 	for _, h := range l.Holders {
-		p.row("holder", who(h), h.FencingToken, mode(h), milliseconds(h.WaitedMs), milliseconds(h.RemainingMs), h.Metadata)
+		p.row("holder", who(h), h.FencingToken, mode(h), cmp.Or(timeHeld(h), milliseconds(h.WaitedMs)), milliseconds(h.RemainingMs), metadataOf(h))
 		if h.MinimumRemainingMs > 0 {
 			p.row(delayKind(true), "", h.FencingToken, "", "", milliseconds(h.MinimumRemainingMs), "")
 		}
@@ -155,7 +170,7 @@ func (p *printer) lock(l *latchkeyv1.Lock) {
 		p.row(delayKind(l.MinimumHold), "", l.DelayedToken, "", "", milliseconds(l.DelayedMs), "")
 	}
 	for i, w := range l.Waiters {
-		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "", w.Metadata)
+		p.row(fmt.Sprint("waiter ", i+1), who(w), w.FencingToken, mode(w), milliseconds(w.WaitedMs), "", metadataOf(w))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -222,18 +224,45 @@ func TestLockCommandDeadlock(t *testing.T) {
 	}
 }
 
+func TestLocksNamesAnExpiredHolderAndALeader(t *testing.T) {
+	t.Parallel()
+	p := harness.NewProcess(t)
+	holder, _ := holding(t, p, "lock", "jobs/a", "--ttl", "3s", "--metadata", "order 17")
+	name := fmt.Sprintf("%s:%d", must(os.Hostname()), holder.Process.Pid)
+	inBackground(t, latchkey(t, p, "locks", "ls")).wantExit(t, 0, name)
+	must(0, holder.Process.Kill())
+
+	locks := must(client.Dial(client.Config{Endpoints: []string{p.Addr}}))
+	defer locks.Close(t.Context())
+	candidate := locks.Elect("leader", "10.0.0.1:80", time.Minute, nil)
+	defer candidate.Close()
+	must(candidate.Wait(t.Context()))
+	inBackground(t, latchkey(t, p, "locks", "show", "leader")).wantExit(t, 0, "10.0.0.1:80")
+
+	row := regexp.MustCompile(`s ago +jobs/a +` + regexp.QuoteMeta(name) + ` +\d+ +\d+s +order 17\n`)
+	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		_, out, said := outcome(t, latchkey(t, p, "locks", "expired", "jobs/"))
+		if row.MatchString(out) {
+			break
+		}
+		if time.Since(began) > harness.LongWait {
+			t.Fatalf("the expiry is not listed:\n%s%s", out, said)
+		}
+	}
+}
+
 func TestLocksShowMatchesAPI(t *testing.T) {
 	t.Parallel()
 	p := harness.NewProcess(t)
 	holder, _ := holding(t, p, "lock", "L", "-permits", "1", "-of", "2")
 	inBackground(t, latchkey(t, p, "locks", "show", "L")).wantExit(t, 0, fmt.Sprintf("host=%s pid=%d", must(os.Hostname()), holder.Process.Pid))
-	resp := must(http.Get("http://" + p.Addr + "/api/v1/locks/L"))
+	resp := must(http.Get("http://" + p.Addr + "/api/v1/locks/L?details=true"))
 	defer resp.Body.Close()
 	_, out, _ := outcome(t, latchkey(t, p, "locks", "show", "L", "--json"))
 	var got, want any
 	must(0, json.NewDecoder(resp.Body).Decode(&want))
 	must(0, json.Unmarshal([]byte(out), &got))
-	changing := cmpopts.IgnoreMapEntries(func(k string, _ any) bool { return k == "waited_ms" || k == "remaining_ms" })
+	changing := cmpopts.IgnoreMapEntries(func(k string, _ any) bool { return k == "waited_ms" || k == "held_ms" || k == "remaining_ms" })
 	if diff := cmp.Diff(want, got, changing); diff != "" {
 		t.Error(diff)
 	}

@@ -4,6 +4,8 @@ package clients
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -96,6 +98,7 @@ func (l *locks) wantHolders(want ...client.Holder) {
 
 func TestLockClientHolders(t *testing.T) {
 	t.Parallel()
+	name := fmt.Sprintf("%s:%d", must(os.Hostname()), os.Getpid())
 	onBoth(t, func(l *locks) {
 		l.wantHolders()
 		a := l.acquire(l.open(), client.Shared(), client.As("a"), client.Metadata("text"))
@@ -103,12 +106,12 @@ func TestLockClientHolders(t *testing.T) {
 		waiting := l.later(l.open(), client.Permits(2, 3))
 		l.queued(3)
 		l.wantHolders(
-			client.Holder{Key: a.Key(), Token: a.Token(), Client: "a", Metadata: "text", Shared: true},
-			client.Holder{Key: b.Key(), Token: b.Token(), Shared: true})
+			client.Holder{Key: a.Key(), Token: a.Token(), Name: name, Client: "a", Metadata: "text", Shared: true},
+			client.Holder{Key: b.Key(), Token: b.Token(), Name: name, Shared: true})
 		l.release(a)
 		l.release(b)
 		c := l.granted(waiting)
-		l.wantHolders(client.Holder{Key: c.Key(), Token: c.Token(), Permits: 2, Of: 3})
+		l.wantHolders(client.Holder{Key: c.Key(), Token: c.Token(), Name: name, Permits: 2, Of: 3})
 		l.release(c)
 
 		session := must(concurrency.NewSession(l.etcd))
