@@ -11,18 +11,21 @@ func TestVersionsAgree(t *testing.T) {
 	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|\$\w@v|<version>)(\d+\.\d+\.\d+)`
 	const required = `latchkey-db/latchkey v(.+)`
 	for file, pattern := range map[string]string{
-		".goreleaser.yaml":                `version_template: (.+)`,
-		"CHANGELOG.md":                    `(?s)\A.*?\n## (\d\S*)`,
-		"adapters/gocronlock/go.mod":      required,
-		"adapters/k8slock/go.mod":         required,
-		"e2e/clients/clientgo/go.mod":     required,
-		"clients/java/pom.xml":            `(?m)^  <version>(.+)</version>`,
-		"clients/python/pyproject.toml":   `(?m)^version = "(.+)"`,
-		"deploy/helm/latchkey/Chart.yaml": `(?m)^(?:version|appVersion): "?([^"\n]+)`,
-		"docs/operate/install.md":         artifact,
-		"docs/operate/kubernetes.md":      artifact,
-		"docs/develop/python.md":          artifact,
-		"docs/develop/java.md":            artifact,
+		".goreleaser.yaml":                     `version_template: (.+)`,
+		"CHANGELOG.md":                         `(?s)\A.*?\n## (\d\S*)`,
+		"adapters/gocronlock/go.mod":           required,
+		"adapters/k8slock/go.mod":              required,
+		"e2e/clients/clientgo/go.mod":          required,
+		"clients/java/pom.xml":                 `(?m)^  <version>(.+)</version>`,
+		"clients/python/pyproject.toml":        `(?m)^version = "(.+)"`,
+		"clients/typescript/package.json":      `(?m)^  "version": "(.+)"`,
+		"clients/typescript/package-lock.json": `"name": "latchkey-client",\s+"version": "(.+)"`,
+		"docs/develop/typescript.md":           artifact,
+		"deploy/helm/latchkey/Chart.yaml":      `(?m)^(?:version|appVersion): "?([^"\n]+)`,
+		"docs/operate/install.md":              artifact,
+		"docs/operate/kubernetes.md":           artifact,
+		"docs/develop/python.md":               artifact,
+		"docs/develop/java.md":                 artifact,
 	} {
 		text, err := os.ReadFile(filepath.Join("..", "..", file))
 		found := regexp.MustCompile(pattern).FindAllSubmatch(text, -1)

@@ -1,0 +1,83 @@
+/** The base class of this package's errors. Invalid arguments cause a TypeError or RangeError instead. */
+export class LatchkeyError extends Error {
+  override name = "LatchkeyError";
+}
+
+/** The lock was still busy after `waitMs`. The function has not run. */
+export class NotAcquiredError extends LatchkeyError {
+  override name = "NotAcquiredError";
+
+  /** @param holders The client IDs of the holders. */
+  constructor(
+    message: string,
+    readonly holders: readonly string[],
+  ) {
+    super(message);
+  }
+}
+
+/**
+ * - `expired`: the lease was not renewed in time.
+ * - `taken`: someone has force-released the lock or revoked its lease.
+ * - `unconfirmed`: the function ended within the lease, but no node could rule out a force-release.
+ */
+export type LossReason = "expired" | "taken" | "unconfirmed";
+
+/** The function has started, and may have run without the lock. `cause` is its error, if it threw another. */
+export class LockLostError extends LatchkeyError {
+  override name = "LockLostError";
+
+  constructor(
+    message: string,
+    readonly reason: LossReason,
+    options?: { cause?: unknown },
+  ) {
+    super(message, options);
+  }
+}
+
+/** No node responded in time, or a waiter could not renew its lease. The function has not run. */
+export class UnavailableError extends LatchkeyError {
+  override name = "UnavailableError";
+}
+
+/** The server rejected a request. The function has not run. */
+export class RequestError extends LatchkeyError {
+  override name = "RequestError";
+
+  /** @param code The server's `error_code`, if it sent one. */
+  constructor(
+    message: string,
+    readonly code?: string,
+  ) {
+    super(message);
+  }
+}
+
+/** The login failed (code `unauthenticated`), or the user lacks permission (code `permission_denied`). */
+export class PermissionDeniedError extends RequestError {
+  override name = "PermissionDeniedError";
+}
+
+/** `checkFence` rejected `token`, because `resource` has seen the higher token `newest`. */
+export class StaleTokenError extends LatchkeyError {
+  override name = "StaleTokenError";
+
+  constructor(
+    readonly resource: string,
+    readonly token: bigint,
+    readonly newest: bigint,
+  ) {
+    super(`stale fencing token: resource ${JSON.stringify(resource)} has seen token ${newest}, got ${token}`);
+  }
+}
+
+/** Returns an error's message. Node reports the failures of a host's addresses in an AggregateError without one. */
+export function describe(error: unknown): string {
+  if (error instanceof AggregateError) return error.errors.map(describe).join(", ");
+  return error instanceof Error ? error.message.trim() : String(error);
+}
+
+export function warn(message: string): void {
+  process.emitWarning(message, "LatchkeyWarning");
+}

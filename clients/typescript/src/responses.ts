@@ -1,0 +1,82 @@
+// Tells Latchkey's responses from those of a proxy or another service, and final errors from transient ones.
+
+import type { Reply } from "./endpoint.js";
+import { PermissionDeniedError, RequestError } from "./errors.js";
+
+export type Json = Record<string, unknown>;
+
+/** etcd's gateway sends these with status 400, and the lock API with 401. */
+const LOGIN_ERRORS = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
+const TRANSIENT_STATUSES = [429, 500, 502, 503, 504];
+
+/** A failed attempt that a retry may cure. */
+export class Transient extends Error {
+  constructor(
+    message: string,
+    readonly retryAfterMs = 0,
+  ) {
+    super(message);
+  }
+}
+
+export function asObject(value: unknown): Json {
+  return typeof value === "object" && value !== null ? (value as Json) : {};
+}
+
+export function asObjects(value: unknown): Json[] {
+  return Array.isArray(value) ? value.map(asObject) : [];
+}
+
+/** Returns a token or revision, or 0 if the value is none. */
+export function asInt64(value: unknown): bigint {
+  return typeof value === "string" && /^\d{1,19}$/.test(value) ? BigInt(value) : 0n;
+}
+
+/** Returns the body of a response that `accepts` recognizes. Otherwise throws RequestError or Transient. */
+export function decode({ status, text, retryAfterMs }: Reply, accepts: (body: Json) => boolean): Json {
+  const body = parse(text);
+  if ((status === 200 || status === 409) && accepts(body)) return body;
+  const message = body.error ?? body.message;
+  if (status < 400 || typeof message !== "string" || !isOwnError(message, body.error_code)) {
+    // The text stays out of the error, because a foreign service may echo a password.
+    throw new Transient(`not a Latchkey response (HTTP status ${status})`, retryAfterMs);
+  }
+  if (TRANSIENT_STATUSES.includes(status) || message.includes("not supported for learner")) {
+    throw new Transient(message, retryAfterMs);
+  }
+  if (status === 401 || LOGIN_ERRORS.includes(message) || message.startsWith("etcdserver: authentication failed")) {
+    throw new PermissionDeniedError(message, "unauthenticated");
+  }
+  const code = typeof body.error_code === "string" ? body.error_code : undefined;
+  if (code === "permission_denied" || message === "etcdserver: permission denied") {
+    throw new PermissionDeniedError(message, "permission_denied");
+  }
+  throw new RequestError(message, code);
+}
+
+function isOwnError(message: string, code: unknown): boolean {
+  return /^(latchkey|etcdserver): /.test(message) || code === "certificate_user" || code === "host_not_allowed";
+}
+
+function parse(text: string): Json {
+  try {
+    // JSON.parse would round a token above 2^53. The pattern cannot match inside a string, whose quotes are escaped.
+    return asObject(JSON.parse(text.replace(/"fencing_token":\s*(\d+)/g, '"fencing_token":"$1"')));
+  } catch {
+    return {};
+  }
+}
+
+export function needsLogin(error: unknown): error is PermissionDeniedError {
+  return error instanceof RequestError && error.code === "unauthenticated";
+}
+
+/** Reports whether the session or its queue entry no longer exists. */
+export function isGone(error: unknown): error is RequestError {
+  return error instanceof RequestError && ["not_holder", "entry_lost", "session_not_found"].includes(error.code ?? "");
+}
+
+/** Recognizes a success of etcd's gateway. */
+export function hasHeader(body: Json): boolean {
+  return asInt64(asObject(body.header).revision) > 0n && "cluster_id" in asObject(body.header);
+}

@@ -1,0 +1,41 @@
+import { retry, type Call } from "./call.js";
+import type { Cluster, Response } from "./cluster.js";
+import { UnavailableError } from "./errors.js";
+import { Gate } from "./gate.js";
+import { now, type Limit } from "./time.js";
+
+/** Sends a client's calls. Each kind has its own gate, so that a burst of one kind cannot starve another. */
+export class Transport {
+  readonly gates: Record<"newCalls" | "holders" | "waiters" | "releases", Gate>;
+
+  /** @param timeout The milliseconds for which a request is retried by default. */
+  constructor(
+    readonly cluster: Cluster,
+    readonly timeout: number,
+  ) {
+    const gate = (slots: number) => new Gate(slots, () => cluster.patience);
+    this.gates = { newCalls: gate(32), holders: gate(128), waiters: gate(64), releases: gate(64) };
+  }
+
+  /** Returns a limit that fails with UnavailableError. `action` completes the sentence "cannot ...". */
+  limit(action: string, signal: AbortSignal | undefined, deadline = now() + this.timeout): Limit {
+    const began = now();
+    return {
+      signal,
+      deadline: () => deadline,
+      timeout: (pause) => {
+        const seconds = ((now() - began) / 1000).toFixed(1);
+        return new UnavailableError(`cannot ${action} within ${seconds} s; ${pause ?? this.cluster.explainFailure(began)}`);
+      },
+    };
+  }
+
+  async call(call: Call, limit: Limit, gate?: Gate): Promise<Response> {
+    const leave = await gate?.enter(limit);
+    try {
+      return await retry(this.cluster, call, limit);
+    } finally {
+      leave?.();
+    }
+  }
+}

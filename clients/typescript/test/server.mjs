@@ -1,0 +1,128 @@
+// Real servers, and a proxy that intercepts single requests.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { after } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+const PATIENCE = 60_000;
+const cleanups = [];
+after(async () => {
+  for (const cleanup of cleanups.reverse()) await cleanup();
+});
+
+export function tempDir() {
+  const dir = mkdtempSync(join(tmpdir(), "latchkey-"));
+  cleanups.push(() => rmSync(dir, { recursive: true, force: true }));
+  return dir;
+}
+
+export async function eventually(condition) {
+  for (const deadline = performance.now() + PATIENCE; !(await condition()); await sleep(20)) {
+    assert.ok(performance.now() < deadline, `this did not become true: ${condition}`);
+  }
+}
+
+/** Returns a promise with its function `resolve`. */
+export function latch() {
+  let resolve;
+  const promise = new Promise((settle) => (resolve = settle));
+  return Object.assign(promise, { resolve });
+}
+
+async function listen(server) {
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return `127.0.0.1:${server.address().port}`;
+}
+
+export async function freeAddress() {
+  const server = http.createServer();
+  const address = await listen(server);
+  await once(server.close(), "close");
+  return address;
+}
+
+export class Server {
+  /** The login token of the test's own requests. */
+  token = "";
+
+  static async start(flags = [], tls = undefined) {
+    for (let attempt = 0; attempt < 3; attempt++) {
+      // Another process may take a free port first.
+      const server = new Server();
+      if (await server.#launch(flags, tls)) return server;
+    }
+    throw new Error("the server does not start");
+  }
+
+  async #launch(flags, tls) {
+    this.tls = tls;
+    this.address = await freeAddress();
+    this.url = `${tls ? "https" : "http"}://${this.address}`;
+    const peer = `http://${await freeAddress()}`;
+    const child = spawn(
+      process.env.LATCHKEY_E2E_BINARY ?? "latchkey",
+      [
+        ...["--data-dir", join(tempDir(), "data"), "--log-level=error", ...flags],
+        ...["--listen-client-urls", this.url, "--advertise-client-urls", this.url],
+        ...["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", `default=${peer}`],
+      ],
+      { stdio: ["ignore", "ignore", "inherit"] },
+    );
+    const exited = once(child, "exit");
+    cleanups.push(() => child.kill("SIGKILL") && exited);
+    const ready = () => this.send("/readyz").then(({ status }) => status === 200, () => false);
+    await eventually(() => child.exitCode !== null || ready());
+    return child.exitCode === null;
+  }
+
+  async send(path, body = undefined, token = this.token) {
+    const options = { ...this.tls, method: body ? "POST" : "GET", headers: token ? { authorization: token } : {}, agent: false };
+    const [response] = await once((this.tls ? https : http).request(this.url + path, options).end(body), "response");
+    return { status: response.statusCode, text: await text(response) };
+  }
+
+  async call(path, body = undefined) {
+    const response = await this.send(path, body && JSON.stringify(body));
+    assert.equal(response.status, 200, response.text);
+    return JSON.parse(response.text);
+  }
+
+  queue(name) {
+    return this.call(`/api/v1/locks/${name}`);
+  }
+
+  async isFree(name) {
+    const { holders, waiters, minimum_hold } = await this.queue(name);
+    return holders.length === 0 && waiters.length === 0 && !minimum_hold;
+  }
+
+  awaitWaiters(name, count) {
+    return eventually(async () => (await this.queue(name)).waiters.length === count);
+  }
+
+  forceRelease(name, token) {
+    return this.call("/api/v1/locks/force-release", { lock_key: name, fencing_token: String(token) });
+  }
+
+  /** Returns the address of a proxy. `intercept` gets `{ path, body, token, forward }`, and may return a response. */
+  async proxy(intercept) {
+    const proxy = http.createServer(async (request, response) => {
+      const [path, body, token = ""] = [request.url, await text(request), request.headers.authorization];
+      const forward = (sent = body) => this.send(path, sent, token);
+      const reply = await (async () => (await intercept({ path, body, token, forward })) ?? forward())().catch(() => OUTAGE);
+      response.writeHead(reply.status).end(reply.text);
+    });
+    cleanups.push(() => proxy.close().closeAllConnections());
+    return listen(proxy);
+  }
+}
+
+export const OUTAGE = { status: 503, text: '{"error":"etcdserver: no leader","error_code":"unavailable"}' };
