@@ -63,6 +63,12 @@
 // Mode "claim" prints nothing at "start". At each command "try", it tries NAME once with hold_at_least_ms, and gives up after
 // wait_ms of an outage. It prints "ran TOKEN" after the release, "skipped" if the lock is busy, or "error TEXT".
 //
+// # The TypeScript worker
+//
+// Its client has only blocks, so "cancel" and SIGTERM abort the caller's signal, and "lost" is followed by the reason. In the modes
+// "lock" and "lead", the command "block MS" blocks the event loop, and then prints "unblocked held" or "unblocked lost" without
+// yielding. "finish MS" blocks, returns from the function, and prints "result ok" or "result REASON".
+//
 // # Counting work
 //
 // The scenarios "round_trips", "fleet_*" and "burst" run behind a proxy that counts calls, streams and dials. It can delay responses,

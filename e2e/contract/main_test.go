@@ -5,6 +5,7 @@ package contract
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -40,6 +41,13 @@ type language struct {
 	reportsFirstName bool
 	// extra are scenarios for this client alone.
 	extra []scenario
+	// lacks matches the names of the scenarios that need a call which this client does not have.
+	lacks *regexp.Regexp
+}
+
+// applicable removes the scenarios that the client cannot run.
+func (l language) applicable(all []scenario) []scenario {
+	return slices.DeleteFunc(all, func(s scenario) bool { return l.lacks != nil && l.lacks.MatchString(s.name) })
 }
 
 var languages = []language{
@@ -53,6 +61,10 @@ var languages = []language{
 		blockCalls: []string{"sessions", "acquire", "validate", "close"},
 	},
 	{name: "java", command: javaCommand, cycleCalls: 3, blockCalls: []string{"sessions", "acquire", "close"}},
+	{
+		name: "typescript", command: typeScriptCommand, cycleCalls: 4, blockCalls: []string{"sessions", "acquire", "renew", "close"},
+		extra: eventLoopScenarios(), lacks: typeScriptLacks,
+	},
 }
 
 func goCommand(t *testing.T) []string {
@@ -97,7 +109,7 @@ func TestContract(t *testing.T) {
 				routes.Go(func() {
 					t.Run(route, func(t *testing.T) {
 						base := env{lang: lang, command: command, nginx: route == "nginx", cluster: shared}
-						runScenarios(t, base, base.scenarios())
+						runScenarios(t, base, lang.applicable(base.scenarios()))
 					})
 				})
 			}

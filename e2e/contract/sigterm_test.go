@@ -33,7 +33,7 @@ func TestSIGTERMOverlapsNoWork(t *testing.T) {
 			for _, form := range []string{"block", "grant", "lead"} {
 				scenarios = append(scenarios, scenario{form, func(e *env) { terminateService(e, form) }})
 			}
-			runScenarios(t, env{lang: lang, command: lang.command(t), cluster: nodes}, scenarios)
+			runScenarios(t, env{lang: lang, command: lang.command(t), cluster: nodes}, lang.applicable(scenarios))
 		})
 	}
 }

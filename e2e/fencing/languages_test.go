@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -76,7 +77,10 @@ func TestLanguagesFenceEachOther(t *testing.T) {
 	python := func(driver string) *holder {
 		return startHolder(t, "env", "PYTHONPATH=../../clients/python/src", "/usr/bin/python3", "-B", "testdata/transactions.py", driver, dsn)
 	}
+	typeScript, err := harness.TypeScript()
+	harness.Must(t, "typescript", err)
 	programs := map[string]*holder{
+		"pg":       startHolder(t, "node", filepath.Join(typeScript, "test/programs/transactions.mjs"), strings.TrimPrefix(jdbcURL, "jdbc:")),
 		"psycopg2": python("psycopg2"),
 		"psycopg":  python("psycopg"),
 		"jdbc":     startHolder(t, java[0], append(java[1:], jdbcURL)...),
@@ -89,7 +93,7 @@ func TestLanguagesFenceEachOther(t *testing.T) {
 	makeAccount(t, db)
 
 	// Each library is the first of one pair, where it also creates the table, and the second of another.
-	for _, pair := range [][2]string{{"go", "psycopg2"}, {"psycopg2", "psycopg"}, {"psycopg", "jdbc"}, {"jdbc", "go"}} {
+	for _, pair := range [][2]string{{"go", "psycopg2"}, {"psycopg2", "psycopg"}, {"psycopg", "jdbc"}, {"jdbc", "pg"}, {"pg", "go"}} {
 		t.Log(pair)
 		_, err := db.ExecContext(t.Context(), `DROP TABLE IF EXISTS latchkey_fence`)
 		harness.Must(t, "drop", err)

@@ -2,7 +2,6 @@ package harness
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,13 +25,7 @@ func Java(class string, jars ...string) ([]string, error) {
 }
 
 var javaClasspath = sync.OnceValues(func() (string, error) {
-	// The go command caches a test's result until a file changes that the test itself has examined.
-	err := filepath.WalkDir("../../clients/java/src", func(path string, _ fs.DirEntry, err error) error {
-		if err == nil {
-			_, err = os.Stat(path)
-		}
-		return err
-	})
+	err := dependOn("../../clients/java/src")
 	if err != nil {
 		return "", err
 	}
