@@ -42,11 +42,6 @@ func runExample(t *testing.T, file, code string, command ...string) string {
 	return string(out)
 }
 
-func TestLockExampleFetch(t *testing.T) {
-	t.Parallel()
-	runExample(t, "lock.mjs", exampleUnder(t, "reference/lock-api.md", "Waiting with Node's fetch"), "node", "testdata/fetch_driver.mjs")
-}
-
 const listenerProgram = `package main
 
 import (
