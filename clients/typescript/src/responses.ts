@@ -7,7 +7,8 @@ export type Json = Record<string, unknown>;
 
 /** etcd's gateway sends these with status 400, and the lock API with 401. */
 const LOGIN_ERRORS = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
-const TRANSIENT_STATUSES = [429, 500, 502, 503, 504];
+/** Status 421 rejects a host name, which another endpoint need not share. */
+const TRANSIENT_STATUSES = [421, 429, 500, 502, 503, 504];
 
 /** A failed attempt that a retry may cure. */
 export class Transient extends Error {
