@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { basename, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { promisify } from "node:util";
@@ -35,8 +35,12 @@ async function assertLocks(project) {
   assert.equal(stderr, "");
 }
 
+// Packing compiles the source again, which must not disturb the other tests.
+const copy = tempDir();
+cpSync(source, copy, { recursive: true, filter: (path) => !["node_modules", "dist"].includes(basename(path)) });
+symlinkSync(join(source, "node_modules"), join(copy, "node_modules"));
 const project = newProject();
-await project.run("npm", "pack", source);
+await project.run("npm", "pack", copy);
 await project.run("sh", "-ec", block("sh tarball"));
 
 test("the tarball works from an ES module", () => assertLocks(project));
