@@ -8,7 +8,7 @@ require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/jonboulle/clockwork v0.5.0
-	github.com/latchkey-db/latchkey v1.2.0
+	github.com/latchkey-db/latchkey v0.0.0-20270106074448-32a86985a39e
 	github.com/robfig/cron/v3 v3.0.1
 	go.etcd.io/etcd/client/v3 v3.7.3
 	go.uber.org/zap v1.27.1

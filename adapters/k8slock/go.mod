@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.26.8
 
 require (
-	github.com/latchkey-db/latchkey v1.2.0
+	github.com/latchkey-db/latchkey v0.0.0-20270106074448-32a86985a39e
 	go.etcd.io/etcd/api/v3 v3.7.3
 	go.etcd.io/etcd/client/v3 v3.7.3
 	k8s.io/apimachinery v0.27.0

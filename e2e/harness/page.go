@@ -40,13 +40,20 @@ var shBlock = regexp.MustCompile("(?ms)^( *)```sh([^\n]*)\n(.*?)^ *```$")
 // an address.
 func OpenPage(tb testing.TB, name string, replace ...string) *Page {
 	tb.Helper()
-	p := &Page{Dir: tb.TempDir(), Bin: tb.TempDir(), tb: tb, blocks: make(map[string]string), run: make(map[string]bool), replacer: strings.NewReplacer(replace...)}
-	p.Include(name)
+	p := ReadPage(tb, name, replace...)
 	server, err := Server()
 	Must(tb, "server", err)
 	Must(tb, server, os.Symlink(server, filepath.Join(p.Bin, "latchkey")))
 	tools, err := Etcdctl()
 	p.Env = []string{"PATH=" + p.Bin + ":" + Must(tb, tools, err) + ":" + os.Getenv("PATH")}
+	return p
+}
+
+// ReadPage is OpenPage without the server and etcdctl.
+func ReadPage(tb testing.TB, name string, replace ...string) *Page {
+	tb.Helper()
+	p := &Page{Dir: tb.TempDir(), Bin: tb.TempDir(), tb: tb, blocks: make(map[string]string), run: make(map[string]bool), replacer: strings.NewReplacer(replace...)}
+	p.Include(name)
 	return p
 }
 

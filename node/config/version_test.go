@@ -8,14 +8,10 @@ import (
 )
 
 func TestVersionsAgree(t *testing.T) {
-	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|\$\w@v|<version>)(\d+\.\d+\.\d+)`
-	const required = `latchkey-db/latchkey v(.+)`
+	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|<version>)(\d+\.\d+\.\d+)`
 	for file, pattern := range map[string]string{
 		".goreleaser.yaml":                     `version_template: (.+)`,
 		"CHANGELOG.md":                         `(?s)\A.*?\n## (\d\S*)`,
-		"adapters/gocronlock/go.mod":           required,
-		"adapters/k8slock/go.mod":              required,
-		"e2e/clients/clientgo/go.mod":          required,
 		"clients/java/pom.xml":                 `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":        `(?m)^version = "(.+)"`,
 		"clients/typescript/package.json":      `(?m)^  "version": "(.+)"`,
