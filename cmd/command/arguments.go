@@ -31,6 +31,8 @@ func normalize(root *cobra.Command, args []string) []string {
 			words = append(words, arg)
 		case arg == "-h", arg == "--h":
 			flags = append(flags, "--help")
+		case flagName(arg) == helpAllFlag: // cobra knows only --help, and would run the command
+			flags = append(flags, "--help", "--"+strings.TrimLeft(arg, "-"))
 		default:
 			name := strings.TrimLeft(splitWriteOut(arg), "-")
 			if name == "" {

@@ -75,6 +75,7 @@ func rootOf(s Streams, commands ...*cobra.Command) *cobra.Command {
 	root.SetOut(s.Out)
 	root.SetErr(s.Err)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return fmt.Errorf("%w; %w", err, errUsage) })
+	addHelp(root)
 	root.AddCommand(commands...)
 	addEtcdctlHabits(root)
 	root.InitDefaultCompletionCmd()

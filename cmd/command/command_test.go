@@ -21,7 +21,7 @@ func TestServerHelpListsEveryCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range newRoot(Streams{}).Commands() {
-		if !c.Hidden && !strings.Contains(help.String(), c.CommandPath()+" ") {
+		if !c.Hidden && !strings.Contains(help.String(), "\n  "+c.Name()+"  ") {
 			t.Errorf("latchkey --help omits %s", c.Name())
 		}
 	}
@@ -57,7 +57,9 @@ func TestArguments(t *testing.T) {
 		code int
 		want string
 	}{
-		{"lock -h", 0, "--password"},
+		{"lock -h", 0, "--ttl"},
+		{"lock -help-all", 0, "--password"},
+		{"help locks ls --help-all", 0, "--cacert"},
 		{"help locks ls", 0, "--by-waiters"},
 		{"recover -help", 0, "--output"},
 		{"lock a --tll 5s", 2, "unknown flag: --tll"},

@@ -1,5 +1,5 @@
 # As shipped, this is a single node that only this machine can reach.
-# The keys are the flags of `latchkey --help`, except for the TLS sections below.
+# The keys are the flags of `latchkey --help-all`, except for the TLS sections below.
 name: default
 data-dir: /var/lib/latchkey/data
 listen-client-urls: http://127.0.0.1:2379

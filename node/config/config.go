@@ -167,8 +167,8 @@ type Config struct {
 	// retentionGiven and nearQuotaGiven are set if the compaction flag was given, with any value.
 	retentionGiven, nearQuotaGiven bool
 	// Settings that steer Parse.
-	configFile            string
-	showVersion, showHelp bool
+	configFile                          string
+	showVersion, showHelp, showFullHelp bool
 }
 
 // Tracing holds etcd's distributed tracing settings.

@@ -7,17 +7,17 @@ import (
 	"testing"
 )
 
-// Passing the default that --help or the reference shows is the same as omitting the flag.
+// Passing the default that --help-all or the reference shows is the same as omitting the flag.
 func TestDisplayedDefaults(t *testing.T) {
 	var help strings.Builder
-	if err := WriteHelp(&help); err != nil {
+	if err := WriteFullHelp(&help); err != nil {
 		t.Fatal(err)
 	}
 	// --listen-client-urls requires this flag, whatever its value.
 	const advertise = "--advertise-client-urls=http://localhost:2379"
 	want := parse(t, nil)
 	for source, defaults := range map[string][][]string{
-		"--help":        regexp.MustCompile(`(?m)^  (--\S+) '(.*)'$`).FindAllStringSubmatch(help.String(), -1),
+		"--help-all":    regexp.MustCompile(`(?m)^  (--\S+) '(.*)'$`).FindAllStringSubmatch(help.String(), -1),
 		"the reference": regexp.MustCompile("(?m)^\\| `(--\\S+)` \\| `(.*?)` \\|").FindAllStringSubmatch(reference(), -1),
 	} {
 		if len(defaults) < 40 {

@@ -7,28 +7,52 @@ import (
 	"strings"
 )
 
-const helpIntro = `Usage:
+const helpIntro = `Latchkey is a replicated lock and coordination store with etcd's v3 API.
 
-  latchkey [flags]      start a node
-  latchkey --validate   check a node's flags and files without starting it
-  latchkey dev          run a local cluster with shards (dev --help)
-  latchkey lock ...     run a command under a lock (lock --help)
-  latchkey locks ...    inspect locks and their waiters (locks --help)
-  latchkey shard ...    list, split and merge shards (shard --help)
-  latchkey placement    configure replicas and voters (placement --help)
-  latchkey member ...   list and remove members (member --help)
-  latchkey quota ...    limit the keys under a prefix (quota --help)
-  latchkey usage ...    find who fills or loads the store (usage --help)
-  latchkey check        check health, or whether a node can stop (check --help)
-  latchkey upgrade ...  show and finalize an upgrade (upgrade --help)
-  latchkey snapshot ... save, verify and restore backups (snapshot --help)
-  latchkey recover ...  build a backup after a loss of quorum (recover --help)
-  latchkey undo ...     return a prefix to an earlier state (undo --help)
-  latchkey migrate ...  move a cluster from or to etcd (migrate --help)
-  latchkey completion   print a shell completion script (completion --help)
-  latchkey version      print the version, as --version does
-  latchkey help         print this help, as --help does
+Usage:
+  latchkey [flags]           start a node
+  latchkey COMMAND [flags]   run a command; see latchkey COMMAND --help
 
+Commands:
+  dev         run a local cluster with shards
+  lock        run a command under a lock
+  locks       inspect locks and their waiters
+  check       check health, or whether a node can stop
+  member      list and remove members
+  shard       list, split and merge shards
+  placement   configure replicas and voters
+  quota       limit the keys under a prefix
+  usage       find who fills or loads the store
+  snapshot    save, verify and restore backups
+  recover     build a backup after a loss of quorum
+  undo        return a prefix to an earlier state
+  upgrade     show and finalize an upgrade
+  migrate     move a cluster from or to etcd
+  completion  print a shell completion script
+  version     print the version
+
+Examples:
+  latchkey --name n1 --data-dir n1.latchkey
+  latchkey lock ledger -- echo locked
+  latchkey locks show ledger
+`
+
+const helpCommon = `
+Common flags of a node:
+  --name NAME                         name of this node, unique in the cluster
+  --data-dir DIRECTORY                data directory (default: NAME.latchkey)
+  --listen-client-urls URLS           URLs to listen on for clients
+  --advertise-client-urls URLS        URLs at which clients reach this node
+  --listen-peer-urls URLS             URLs to listen on for other nodes
+  --initial-advertise-peer-urls URLS  URLs at which other nodes reach this node
+  --initial-cluster NAME=URL,...      members of a new cluster
+  --config-file FILE                  read the settings from a YAML file
+  --validate                          check the settings without starting
+
+Use --help-all to list every flag, including TLS, backups, limits and logging.
+`
+
+const helpVariables = `
 Every flag can also be set in the environment: --data-dir as LATCHKEY_DATA_DIR
 or ETCD_DATA_DIR. Flags take precedence, then LATCHKEY_, then ETCD_.
 `
@@ -40,10 +64,13 @@ warning:
 const helpAbsent = `These etcd flags are not supported. Setting one prevents startup:
 `
 
-// WriteHelp writes the help text, in the table's groups.
-func WriteHelp(w io.Writer) error {
+// WriteHelp writes the short help: the commands, examples and the common flags.
+func WriteHelp(w io.Writer) error { return writeHelp(w, helpIntro+helpCommon) }
+
+// WriteFullHelp writes the help with every flag, in the table's groups.
+func WriteFullHelp(w io.Writer) error {
 	var b bytes.Buffer
-	b.WriteString(helpIntro)
+	b.WriteString(helpIntro + helpVariables)
 	var idle, absent []string
 	for _, g := range newConfig().groups() {
 		title := "\n" + g.title + ":\n"
@@ -65,7 +92,11 @@ func WriteHelp(w io.Writer) error {
 	writeLines(&b, "  ", idle)
 	b.WriteString("\n" + helpAbsent)
 	writeLines(&b, "  ", absent)
-	if _, err := w.Write(b.Bytes()); err != nil {
+	return writeHelp(w, b.String())
+}
+
+func writeHelp(w io.Writer, text string) error {
+	if _, err := io.WriteString(w, text); err != nil {
 		return fmt.Errorf("write help: %w", err)
 	}
 	return nil

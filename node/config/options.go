@@ -115,7 +115,8 @@ func (c *Config) generalOptions() []option {
 		{name: "config-file", value: text(&c.configFile), key: noKey, help: "YAML configuration file with etcd's keys; if set, other flags and environment variables are ignored, except for security and irreversible settings"},
 		{name: "validate", value: toggle(&c.Validate), key: noKey, flagOnly: true, help: "Check the settings, their files, the listen addresses and the data directory, then exit without changing anything; the old server may still run. This flag has no variable or file key"},
 		{name: "version", value: toggle(&c.showVersion), key: noKey, flagOnly: true, help: "Print the version and exit"},
-		{name: "help", value: toggle(&c.showHelp), key: noKey, flagOnly: true, help: "Print this help and exit"},
+		{name: "help", value: toggle(&c.showHelp), key: noKey, flagOnly: true, help: "Print the commands and the common flags, and exit"},
+		{name: "help-all", value: toggle(&c.showFullHelp), key: noKey, flagOnly: true, help: "Print this help and exit"},
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 var (
 	// ErrHelp is returned when the help text is asked for.
 	ErrHelp = errors.New("config: help requested")
+	// ErrFullHelp is returned when the help text with every flag is asked for.
+	ErrFullHelp = errors.New("config: full help requested")
 	// ErrVersion is returned when the version is asked for.
 	ErrVersion = errors.New("config: version requested")
 )
@@ -35,7 +37,7 @@ func (e *UsageError) Error() string { return redact.Message(e.Err.Error()) }
 func (e *UsageError) Unwrap() error { return e.Err }
 
 // Parse makes a Config from a command line without the program's name and an
-// environment in the form of os.Environ. An error is ErrHelp, ErrVersion or a
+// environment in the form of os.Environ. An error is ErrHelp, ErrFullHelp, ErrVersion or a
 // *UsageError for the first problem. With --validate, Parse returns the
 // problems in Config.Problems instead, unless the configuration file is unusable.
 func Parse(args, environ []string) (*Config, error) {
@@ -43,6 +45,8 @@ func Parse(args, environ []string) (*Config, error) {
 	p.flags(args)
 	switch c := p.config; {
 	case len(p.problems) > 0:
+	case c.showFullHelp:
+		return nil, ErrFullHelp
 	case c.showHelp:
 		return nil, ErrHelp
 	case c.showVersion:

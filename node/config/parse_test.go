@@ -280,7 +280,7 @@ func TestUsageErrors(t *testing.T) {
 
 func TestHelpAndVersion(t *testing.T) {
 	for arg, want := range map[string]error{
-		"-h": ErrHelp, "--h": ErrHelp, "-help": ErrHelp, "--help": ErrHelp, "-version": ErrVersion, "--version=true": ErrVersion, "help": ErrHelp, "version": ErrVersion,
+		"-h": ErrHelp, "--h": ErrHelp, "-help": ErrHelp, "--help": ErrHelp, "--help-all": ErrFullHelp, "-version": ErrVersion, "--version=true": ErrVersion, "help": ErrHelp, "version": ErrVersion,
 	} {
 		if _, err := Parse([]string{arg}, []string{"ETCD_MAX_TXN_OPS=many"}); !errors.Is(err, want) {
 			t.Errorf("Parse(%s): %v, want %v", arg, err, want)

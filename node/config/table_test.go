@@ -74,7 +74,7 @@ var needsTLS = map[string]bool{"cert-file": true, "key-file": true, "client-cert
 func TestOneWarningEach(t *testing.T) {
 	for _, o := range newParser(newConfig()).options {
 		switch o.name {
-		case "config-file", "validate", "version", "help", "initial-splits", "initial-cluster", "auto-repair", "auto-restore":
+		case "config-file", "validate", "version", "help", "help-all", "initial-splits", "initial-cluster", "auto-repair", "auto-restore":
 			continue // lead elsewhere than to a Config, or need another setting
 		}
 		if o.help == "" {
@@ -174,9 +174,17 @@ func writeFile(t *testing.T, text string) string {
 	return path
 }
 
+func TestShortHelpNamesRealFlags(t *testing.T) {
+	for _, word := range strings.Fields(helpCommon) {
+		if strings.HasPrefix(word, "--") && !slices.Contains(FlagNames(), word) {
+			t.Errorf("the help names %s, which is not a flag", word)
+		}
+	}
+}
+
 func TestHelpListsTheTable(t *testing.T) {
 	var b strings.Builder
-	if err := WriteHelp(&b); err != nil {
+	if err := WriteFullHelp(&b); err != nil {
 		t.Fatal(err)
 	}
 	text := b.String()
