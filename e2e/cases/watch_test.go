@@ -81,6 +81,9 @@ func TestSlowWatchersAreToldOfCompaction(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
 	watchers, before, after := testenv.Sized(20, 40), testenv.Sized(1500, 20_000), testenv.Sized(100, 1000)
+	if harness.FourShards() {
+		before = max(before, 4*1500) // each shard has its own buffer of recent events to overflow
+	}
 	w := s.OpenWatch()
 	for range watchers {
 		w.Create(&createWatch{Key: []byte("p/"), RangeEnd: []byte("p0"), PrevKv: true})
