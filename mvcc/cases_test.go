@@ -90,7 +90,7 @@ func TestFreshStore(t *testing.T) {
 }
 
 // A delete exactly at the compaction revision is still history.
-func TestW01DeleteAtCompaction(t *testing.T) {
+func TestDeleteAtCompaction(t *testing.T) {
 	e := memEnv(t)
 	e.put("k", "1")        // 2
 	e.put("k", "2")        // 3
@@ -165,7 +165,7 @@ func TestAwaitSeveralRevisions(t *testing.T) {
 }
 
 // A slow watcher has a bounded queue, and is notified if a compaction overtakes it.
-func TestW03SlowWatchers(t *testing.T) {
+func TestSlowWatchers(t *testing.T) {
 	e := memEnv(t)
 	g := e.s.NewGroup()
 	defer g.Close()
@@ -231,7 +231,7 @@ func TestW03SlowWatchers(t *testing.T) {
 	}
 }
 
-func TestW05SilentProgress(t *testing.T) {
+func TestSilentProgress(t *testing.T) {
 	e := memEnv(t)
 	e.put("a", "1")
 	g := e.s.NewGroup()
@@ -260,7 +260,7 @@ func TestW05SilentProgress(t *testing.T) {
 	}
 }
 
-func TestW07Starts(t *testing.T) {
+func TestStarts(t *testing.T) {
 	e := memEnv(t)
 	for _, v := range []string{"1", "2", "3"} {
 		e.put("k", v)
@@ -290,7 +290,7 @@ func TestW07Starts(t *testing.T) {
 
 // prev_kv is there although its history is gone: it was captured when the event
 // happened.
-func TestW11PrevKVAfterCompaction(t *testing.T) {
+func TestPrevKVAfterCompaction(t *testing.T) {
 	e := memEnv(t)
 	long := strings.Repeat("1", 2*inlineValue)
 	e.put("x", long)
@@ -389,7 +389,7 @@ func TestWatchOddRanges(t *testing.T) {
 }
 
 // A caught-up watcher survives compaction.
-func TestW21CaughtUpWatcher(t *testing.T) {
+func TestCaughtUpWatcher(t *testing.T) {
 	e := memEnv(t)
 	g := e.s.NewGroup()
 	defer g.Close()
@@ -409,7 +409,7 @@ func TestW21CaughtUpWatcher(t *testing.T) {
 // A delete of everything from a key on, then a put above it, in one transaction:
 // the put is what remains, whatever is compacted and however often the store is
 // opened.
-func TestT03DeleteAndRecreate(t *testing.T) {
+func TestDeleteAndRecreate(t *testing.T) {
 	e := newEnv(t, vfs.NewCrashableMem())
 	e.put("b", "old")
 	if _, err := e.txn(&pb.TxnRequest{Success: []*pb.RequestOp{opDelete("a", "\x00"), opPut("b", "new")}}); err != nil {
@@ -439,7 +439,7 @@ func TestT03DeleteAndRecreate(t *testing.T) {
 	want()
 }
 
-func TestT05CompareMissing(t *testing.T) {
+func TestCompareMissing(t *testing.T) {
 	e := memEnv(t)
 	for _, k := range []string{"r/1", "r/2", "r/3"} {
 		e.put(k, k)
@@ -484,7 +484,7 @@ func TestT05CompareMissing(t *testing.T) {
 	}
 }
 
-func TestT07LimitMoreCount(t *testing.T) {
+func TestLimitMoreCount(t *testing.T) {
 	e := memEnv(t)
 	const n = 1842
 	e.apply(func(w *Writer) {
@@ -520,7 +520,7 @@ func TestT07LimitMoreCount(t *testing.T) {
 	}
 }
 
-func TestT09Sorting(t *testing.T) {
+func TestSorting(t *testing.T) {
 	e := memEnv(t)
 	for _, k := range []string{"s/c", "s/b", "s/a", "s/b", "s/d/e"} {
 		e.put(k, "value of "+k[2:])
@@ -562,7 +562,7 @@ func TestT09Sorting(t *testing.T) {
 	}
 }
 
-func TestT11ZeroBytes(t *testing.T) {
+func TestZeroBytes(t *testing.T) {
 	e := memEnv(t)
 	for _, k := range []string{"a", "a\x00", "a\x00b", "a/", "\x00", "b"} {
 		e.put(k, "v")
@@ -581,7 +581,7 @@ func TestT11ZeroBytes(t *testing.T) {
 	}
 }
 
-func TestT15ABA(t *testing.T) {
+func TestABA(t *testing.T) {
 	e := memEnv(t)
 	mod := func(rev int64) *pb.Compare {
 		return &pb.Compare{Target: pb.Compare_MOD, Key: []byte("k"), TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}
@@ -597,7 +597,7 @@ func TestT15ABA(t *testing.T) {
 	}
 }
 
-func TestT17Compactions(t *testing.T) {
+func TestCompactions(t *testing.T) {
 	e := memEnv(t)
 	for range 9 {
 		e.put("k", "v")
@@ -619,7 +619,7 @@ func TestT17Compactions(t *testing.T) {
 }
 
 // Revisions never go back, although nothing of the last one remains stored.
-func TestO07RevisionsStay(t *testing.T) {
+func TestRevisionsStay(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	e := newEnv(t, fs)
 	e.put("a", "1")

@@ -51,7 +51,7 @@ func (c *cluster) addUser(name string) {
 }
 
 // A node whose log or state is an older copy, or gone, has everything again or refuses to
-// start; the others go on (O11).
+// start; the others go on.
 func TestOldCopies(t *testing.T) {
 	t.Parallel()
 	for _, splits := range []string{"", "g,n,t"} {

@@ -94,7 +94,7 @@ func (c *cluster) named(odd *machine) {
 }
 
 // A value that was changed on one node's disk is found, the alarm names the node, and its
-// data is not served (O09).
+// data is not served.
 func TestCorruptReplicaIsNamed(t *testing.T) {
 	t.Parallel()
 	for _, splits := range []string{"", "g,n,t"} {

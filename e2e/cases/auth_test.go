@@ -26,7 +26,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// A01, on one node: a token survives a crash, and clients with a name and password notice nothing.
+// On one node: a token survives a crash, and clients with a name and password notice nothing.
 func TestTokensOverRestarts(t *testing.T) {
 	t.Parallel()
 	for name, flag := range map[string]string{"simple": "--auth-token=simple", "jwt": harness.JWTFlag(t)} {
@@ -72,7 +72,7 @@ func TestTokenTTL(t *testing.T) {
 	harness.WantStatus(t, "a token out of use", get(), rpctypes.ErrGRPCInvalidAuthToken)
 }
 
-// A03, on one node: changes of users break nobody's requests, and a crash between
+// On one node: changes of users break nobody's requests, and a crash between
 // loses nothing that was acknowledged.
 func TestChangingUsersBreaksNoRequests(t *testing.T) {
 	t.Parallel()
@@ -166,7 +166,7 @@ func (s *guarded) hash(root *clientv3.Client) uint32 {
 	return harness.Must(s.T, resp, err).Hash
 }
 
-// A05: a lease with keys of one user is closed to another, also to be put keys on
+// A lease with keys of one user is closed to another, also to be put keys on
 // inside a transaction, and open to root.
 func TestLeasesOfOtherUsers(t *testing.T) {
 	t.Parallel()
@@ -241,7 +241,7 @@ func TestLeasesOfOtherUsers(t *testing.T) {
 	}
 }
 
-// A07: rights to ranges, for reads and watches alike.
+// Rights to ranges, for reads and watches alike.
 func TestRangePermissions(t *testing.T) {
 	t.Parallel()
 	s := serveUsers(t)
@@ -375,7 +375,7 @@ func TestNestedTransactionsAreChecked(t *testing.T) {
 	}
 }
 
-// G09, by gRPC: a call with a bad token is answered, and the connection goes on.
+// By gRPC: a call with a bad token is answered, and the connection goes on.
 func TestBadTokenKeepsTheConnection(t *testing.T) {
 	t.Parallel()
 	s := serveUsers(t)

@@ -1,2 +1,2 @@
-// Package cases reproduces bugs reported against etcd and other stores. CASES.md lists them.
+// Package cases reproduces bugs reported against etcd and other stores.
 package cases

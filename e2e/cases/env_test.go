@@ -16,6 +16,3 @@ func serve(tb testing.TB, args ...string) *served {
 	tb.Helper()
 	return &served{harness.Serve(tb, args...)}
 }
-
-// What passes with one shard passes with four.
-func TestCasesOnFourShards(t *testing.T) { harness.RunOnFourShards(t, "cases", 2) }

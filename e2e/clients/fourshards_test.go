@@ -9,4 +9,12 @@ import (
 )
 
 // What passes with one shard passes with four.
-func TestClientsOnFourShards(t *testing.T) { harness.RunOnFourShards(t, "clients", 2, "TestGoClients") }
+func TestClientsOnFourShards(t *testing.T) {
+	harness.RunOnFourShards(t, "clients", 2, []string{
+		"TestEtcdctl",
+		"TestGoClients",
+		"TestKubernetes",
+		"TestMutex",
+		"TestWritesOverShards",
+	})
+}

@@ -20,7 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// L03: a lease granted through one node is known to every other at once.
+// A lease granted through one node is known to every other at once.
 func TestGrantHerePutThere(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -37,7 +37,7 @@ func TestGrantHerePutThere(t *testing.T) {
 	})
 }
 
-// L07: a leader that stood still does not end leases that were renewed elsewhere.
+// A leader that stood still does not end leases that were renewed elsewhere.
 func TestDeposedLeaderRevokesNothing(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -88,7 +88,7 @@ func TestDeposedLeaderRevokesNothing(t *testing.T) {
 	})
 }
 
-// L15: a lease whose time passes while there is no quorum ends soon after there is one
+// A lease whose time passes while there is no quorum ends soon after there is one
 // again.
 func TestLeaseEndsAfterLostQuorum(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
@@ -127,7 +127,7 @@ func TestLeaseEndsAfterLostQuorum(t *testing.T) {
 	})
 }
 
-// K29: a lock that was acknowledged is held, whatever becomes of its leader: the lease
+// A lock that was acknowledged is held, whatever becomes of its leader: the lease
 // is renewed at the next one, and nobody else gets the lock meanwhile.
 func TestAcknowledgedLockSurvivesItsLeader(t *testing.T) {
 	onBothLayouts(t, func(t *testing.T, shards int) {
@@ -167,7 +167,7 @@ func TestAcknowledgedLockSurvivesItsLeader(t *testing.T) {
 	})
 }
 
-// C05: a read that began after a write was acknowledged sees it, also at a leader that
+// A read that began after a write was acknowledged sees it, also at a leader that
 // stood still meanwhile.
 func TestNoStaleReadFromPausedLeader(t *testing.T) {
 	onBothLayouts(t, func(t *testing.T, shards int) {
@@ -211,7 +211,7 @@ func TestNoStaleReadFromPausedLeader(t *testing.T) {
 	})
 }
 
-// C07: sessions with clients of all nodes survive the death and the stop of any node.
+// Sessions with clients of all nodes survive the death and the stop of any node.
 func TestSessionsSurviveTheirNode(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -239,7 +239,7 @@ func TestSessionsSurviveTheirNode(t *testing.T) {
 	})
 }
 
-// C01: a node that is cut off from the others answers its clients in time, and clients of
+// A node that is cut off from the others answers its clients in time, and clients of
 // all nodes go on.
 func TestNodeCutOffFromItsPeers(t *testing.T) {
 	kinds := require(t, "isolate")

@@ -19,7 +19,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// L13: a lease with very many keys ends while leaders move and die: at one revision in
+// A lease with very many keys ends while leaders move and die: at one revision in
 // each shard, so that no reader sees half of it, and watches hear of every key (9294,
 // kubernetes/kubernetes#96836, 15993, cilium/cilium#25966, t4db/t4#121).
 func TestLeaseWithManyKeysEndsWhileLeadersChange(t *testing.T) {
@@ -158,7 +158,7 @@ func (m *manyKeys) deletes(watch clientv3.WatchChan, prefix string) {
 	m.t.Fatalf("the watch of %s ended after %d of %d deletes", prefix, len(seen), m.each)
 }
 
-// L19: while a leader dies, grants and renewals fail only in ways that clients try again,
+// While a leader dies, grants and renewals fail only in ways that clients try again,
 // on every way to ask: streams, single calls, JSON. Sessions stay (21671, 6922, 7023,
 // patroni/patroni#3407, patroni/patroni#3595).
 func TestRenewalsSurviveTheirLeader(t *testing.T) {
@@ -197,7 +197,7 @@ func TestRenewalsSurviveTheirLeader(t *testing.T) {
 	})
 }
 
-// L21: watches that read all of history through a node don't keep renewals from getting
+// Watches that read all of history through a node don't keep renewals from getting
 // through it (13156, 8387).
 func TestReplayStarvesNoRenewals(t *testing.T) {
 	const watches, leases = 20, 50
@@ -257,7 +257,7 @@ func TestReplayStarvesNoRenewals(t *testing.T) {
 	})
 }
 
-// S03: a lease with a key in every shard takes all of them along, and nothing before its
+// A lease with a key in every shard takes all of them along, and nothing before its
 // time (oxia-db/oxia#364, oxia-db/oxia#525, oxia-db/oxia-client-java#135,
 // oxia-db/oxia-client-java#138).
 func TestLeaseWithKeysInEveryShard(t *testing.T) {

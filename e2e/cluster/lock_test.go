@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// K01: a holder that is cut off from the store loses the lock when its TTL is over, not
+// A holder that is cut off from the store loses the lock when its TTL is over, not
 // earlier and not much later, and can do nothing with it when it comes back (10811, 11457,
 // apache/curator#727, redisson/redisson#3636, redisson/redisson#3187).
 func TestHolderCutOffFromTheStore(t *testing.T) {
@@ -170,7 +170,7 @@ func (h *holder) back() {
 	}
 }
 
-// K19: after all nodes stood still for longer than its TTL, a session that its client has
+// After all nodes stood still for longer than its TTL, a session that its client has
 // given up ends soon; campaigns with it are answered, and a new one wins
 // (pingcap/tiflow#5745, distributedio/titan#220, hashicorp/vault#3031, pingcap/tidb#3869).
 func TestCampaignAfterAllStoodStill(t *testing.T) {
@@ -251,7 +251,7 @@ func (c *cluster) campaign(name string, s *concurrency.Session, limit time.Durat
 	}
 }
 
-// K27: the tokens of a lock grow over deaths and moves of leaders, restarts of all nodes,
+// The tokens of a lock grow over deaths and moves of leaders, restarts of all nodes,
 // compactions, and deletions of the lock's record (11788, 11457).
 func TestTokensGrowOverFaults(t *testing.T) {
 	onBothLayouts(t, func(t *testing.T, shards int) {

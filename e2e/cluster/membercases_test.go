@@ -55,7 +55,7 @@ func (c *cluster) idOf(through *clientv3.Client, n *faults.Node) uint64 {
 	return 0
 }
 
-// A01: a token is good on every node, restarted and new ones too.
+// A token is good on every node, restarted and new ones too.
 func TestTokensOnNewMembers(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -121,7 +121,7 @@ func tokensOnNewMembers(c *cluster) {
 	}
 }
 
-// M01: a removed member that comes back with its old data refuses to run, and takes part as a new member with an
+// A removed member that comes back with its old data refuses to run, and takes part as a new member with an
 // empty directory, under the same name and address.
 func TestRemovedMemberComesBack(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
@@ -163,7 +163,7 @@ func TestRemovedMemberComesBack(t *testing.T) {
 	})
 }
 
-// M05: a learner answers what etcd's does, and refuses the rest with etcd's text; clients that ask for the endpoints leave
+// A learner answers what etcd's does, and refuses the rest with etcd's text; clients that ask for the endpoints leave
 // it out.
 func TestLearnersDoNotServe(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
@@ -250,7 +250,7 @@ func TestLearnersDoNotServe(t *testing.T) {
 	})
 }
 
-// M07: the last member stays, the leader can be removed through itself, and a second removal says that there is no such member.
+// The last member stays, the leader can be removed through itself, and a second removal says that there is no such member.
 func TestRemovingTheLeaderAndTheLast(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
@@ -296,7 +296,7 @@ func TestRemovingTheLeaderAndTheLast(t *testing.T) {
 	})
 }
 
-// M03: a node of another cluster whose flags name ours, and one that comes to the address of a member with the directory of an older
+// A node of another cluster whose flags name ours, and one that comes to the address of a member with the directory of an older
 // cluster, are refused, and say so. Ours goes on as before.
 func TestForeignCluster(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {

@@ -24,7 +24,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// S07: while a cluster is made, requests to any shard through any node wait or fail as
+// While a cluster is made, requests to any shard through any node wait or fail as
 // unavailable, and in no other way, until they are served
 // (oxia-db/oxia-client-java#318, apache/pulsar-helm-chart#551).
 func TestRequestsWhileTheClusterIsMade(t *testing.T) {
@@ -93,7 +93,7 @@ func (c *cluster) askEarly(node int, key string) {
 	})
 }
 
-// O01: the quota of the node that a write comes through stops writes at all nodes; the
+// The quota of the node that a write comes through stops writes at all nodes; the
 // alarm names that node and outlasts a restart of all; what makes room goes on (9992,
 // 17318, 11947, k3s-io/k3s#4787, beclab/Olares#3142).
 func TestQuotaStopsAllNodes(t *testing.T) {
@@ -198,7 +198,7 @@ func (c *cluster) compactHead(ctx context.Context, client *clientv3.Client, opts
 	return err
 }
 
-// O13: nodes are defragmented and the store is compacted under load: no session is lost,
+// Nodes are defragmented and the store is compacted under load: no session is lost,
 // only the node in question may be unavailable, and one that was killed meanwhile has what
 // the others have (13313, 9222, 14685, gardener/etcd-backup-restore#1061).
 func TestDefragmentUnderLoad(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// W19: watches whose clients go on to another node when theirs dies miss nothing and see
+// Watches whose clients go on to another node when theirs dies miss nothing and see
 // nothing twice (shubhamranjan/dotnet-etcd#310, microsoft/etcd3#33, sensu/sensu-go#3101,
 // 4564).
 func TestWatchesSwitchNodesOverCrashes(t *testing.T) {
@@ -119,7 +119,7 @@ func (f *follower) reached(kvs []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// C03: on a node that is cut off a watch that requires a leader ends soon, so that its
+// On a node that is cut off a watch that requires a leader ends soon, so that its
 // client resumes elsewhere; one that does not is silent, and delivers everything when the
 // node is back (7247, 7593, kubernetes/kubernetes#89488, cilium/cilium#23590,
 // portworx/kvdb#66).

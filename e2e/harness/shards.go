@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -129,31 +127,11 @@ func splitFlags(tb testing.TB, flags []string) []string {
 	}
 }
 
-// onFourShards returns the tests of a folder that CASES.md says run with four shards
-// too, without those that need clients of other languages.
-func onFourShards(t *testing.T, folder string) []string {
+// RunOnFourShards runs tests of the caller's folder again with four shards. It uses several processes, because most
+// tests wait most of their time.
+func RunOnFourShards(t *testing.T, folder string, processes int, tests []string) {
 	t.Helper()
-	table, err := os.ReadFile(filepath.Join("..", "cases", "CASES.md"))
-	Must(t, "CASES.md", err)
-	var tests []string
-	row := regexp.MustCompile(`(?m)^\| [A-Z]\d\d \|.*\| 1, 4 \|$`)
-	named := regexp.MustCompile("`e2e/" + folder + "\\.(Test\\w+)`")
-	for _, line := range row.FindAll(table, -1) {
-		for _, ref := range named.FindAllSubmatch(line, -1) {
-			if name := string(ref[1]); !strings.HasPrefix(name, "TestOther") {
-				tests = append(tests, name)
-			}
-		}
-	}
-	return tests
-}
-
-// RunOnFourShards runs the tests of a folder of e2e that CASES.md says run with four
-// shards, and more of them, in that many processes: most tests wait most of their time.
-// It is called by a test of that folder.
-func RunOnFourShards(t *testing.T, folder string, processes int, more ...string) {
-	t.Helper()
-	runAgain(t, folder, []string{fourShardsVariable + "=4"}, processes, append(onFourShards(t, folder), more...))
+	runAgain(t, folder, []string{fourShardsVariable + "=4"}, processes, tests)
 }
 
 // runAgain runs tests of this binary with further environment variables, in several processes.

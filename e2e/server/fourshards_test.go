@@ -9,4 +9,12 @@ import (
 )
 
 // What passes with one shard passes with four.
-func TestServerOnFourShards(t *testing.T) { harness.RunOnFourShards(t, "server", 2) }
+func TestServerOnFourShards(t *testing.T) {
+	harness.RunOnFourShards(t, "server", 2, []string{
+		"TestEveryDamagedFile",
+		"TestKilledDuringFirstStart",
+		"TestKilledServerKeepsWhatItAcknowledged",
+		"TestRefusals",
+		"TestTornWriteIsDiscarded",
+	})
+}
