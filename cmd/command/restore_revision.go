@@ -25,7 +25,7 @@ func revisionWarnings(now time.Time, b backup.Summary, bump int64, explicit bool
 		if b.Version == backup.FirstVersion && b.ClusterVersion < restore.ClockVersion && first < restore.DigitLimit {
 			warnings = append(warnings, "the backup is from an earlier release; if release 0.3 has restored this cluster since it was taken, "+
 				"clients have seen 16-digit fencing tokens, and this restore issues lower ones; in that case run \"date +%s000000\" once, "+
-				"and restore every node again, into an empty directory, with its output as --bump-revision and with --mark-compacted (see docs/operate/upgrading-before-1.md)")
+				"and restore every node again, into an empty directory, with its output as --bump-revision and with --mark-compacted (see docs/operate/upgrading.md)")
 		}
 	}
 	if first >= restore.DigitLimit {

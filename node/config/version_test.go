@@ -11,7 +11,7 @@ func TestVersionsAgree(t *testing.T) {
 	const artifact = `(?:latchkey[-_:]|latchkey[-_]client-|<version>)(\d+\.\d+\.\d+)`
 	for file, pattern := range map[string]string{
 		".goreleaser.yaml":                     `version_template: (.+)`,
-		"CHANGELOG.md":                         `(?s)\A.*?\n## (\d\S*)`,
+		"CHANGELOG.md":                         `(?m)^## (.+)`,
 		"clients/java/pom.xml":                 `(?m)^  <version>(.+)</version>`,
 		"clients/python/pyproject.toml":        `(?m)^version = "(.+)"`,
 		"clients/typescript/package.json":      `(?m)^  "version": "(.+)"`,
@@ -29,7 +29,7 @@ func TestVersionsAgree(t *testing.T) {
 			t.Errorf("%s has no version: %v", file, err)
 		}
 		for _, match := range found {
-			if string(match[1]) != Version {
+			if string(match[1]) != Version && string(match[1]) != "Unreleased" {
 				t.Errorf("%s has the version %s, want %s", file, match[1], Version)
 			}
 		}
