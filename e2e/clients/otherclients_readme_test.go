@@ -30,6 +30,7 @@ func TestReadmeUses(t *testing.T) {
 		commands = append(commands, strings.Split(m[1], "\n")...)
 	}
 	steps := []struct{ part, output string }{
+		{"run ./examples/do", `paying with fencing token`},
 		{"run ./examples/mutex", `the ledger rejects it`},
 		{"run ./examples/election", `(?s)(leads with token.*){3}`},
 		{"k8slock ./examples/election", `(?s)(leads with token.*){2}`},

@@ -99,7 +99,7 @@ func TestReadmeStart(t *testing.T) {
 func TestReadmeLock(t *testing.T) {
 	p := harness.NewProcess(t)
 	// The first block is the README's excerpt of examples/mutex.
-	program := strings.ReplaceAll(blocks(t, "go")[1], defaultAddr, p.Addr)
+	program := strings.ReplaceAll(blocks(t, "go")[2], defaultAddr, p.Addr)
 	path := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(path, []byte(program), 0o600); err != nil {
 		t.Fatal(err)

@@ -35,9 +35,12 @@ func TestExamples(t *testing.T) {
 		// slow has the arguments with which the example runs until Ctrl-C.
 		slow []string
 	}{
-		"mutex":    {check: checkMutex},
-		"election": {check: checkElection, slow: []string{"-term", "1h"}},
-		"job":      {check: checkJob},
+		"mutex":     {check: checkMutex},
+		"election":  {check: checkElection, slow: []string{"-term", "1h"}},
+		"job":       {check: checkJob},
+		"do":        {check: checkDo},
+		"config":    {check: checkConfig},
+		"discovery": {check: checkDiscovery},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -50,7 +53,7 @@ func TestExamples(t *testing.T) {
 				t.Parallel()
 				p.CheckWithoutCluster(t)
 			})
-			if name != "job" { // its work may end before the signal
+			if name == "mutex" || name == "election" { // only these use a plain clientv3 client
 				t.Run("outage", func(t *testing.T) {
 					t.Parallel()
 					checkInterruptDuringOutage(t, p, example.slow...)

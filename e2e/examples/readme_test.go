@@ -11,15 +11,22 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The README's Go code is a part of examples/mutex, without the comments.
-func TestReadmeShowsTheMutexExample(t *testing.T) {
+// Each Go block of these pages is a part of an example's function.
+func TestPagesShowTheExamples(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile("../../" + name)
 		return string(harness.Must(t, text, err))
 	}
-	program := regexp.MustCompile(`(?m)^\t(//.*\n)?`).ReplaceAllString(read("examples/mutex/main.go"), "")
-	snippets := regexp.MustCompile("(?ms)^```go\n(.*?)^```").FindAllStringSubmatch(read("README.md"), -1)
-	if len(snippets) != 1 || !strings.Contains(snippets[0][1], "NewMutex") || !strings.Contains(program, "\n"+snippets[0][1]) {
-		t.Errorf("examples/mutex does not contain the README's Go code: %q", snippets)
+	for page, examples := range map[string][]string{"README.md": {"do", "mutex"}, "docs/develop/discovery.md": {"config", "discovery"}} {
+		snippets := regexp.MustCompile("(?ms)^```go\n(.*?)^```").FindAllStringSubmatch(read(page), -1)
+		if len(snippets) != len(examples) {
+			t.Fatalf("%s has %d Go blocks, want %d", page, len(snippets), len(examples))
+		}
+		for i, example := range examples {
+			program := strings.ReplaceAll(read("examples/"+example+"/main.go"), "\n\t", "\n")
+			if !strings.Contains(program, "\n"+snippets[i][1]) {
+				t.Errorf("examples/%s does not contain this code of %s:\n%s", example, page, snippets[i][1])
+			}
+		}
 	}
 }
