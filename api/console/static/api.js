@@ -5,6 +5,10 @@ import { currentLogin, sessionEvents } from "./session.js";
 /**
  * @typedef {object} Entry A holder or a waiter.
  * @property {string} client_id
+ * @property {string} [holder_name]
+ * @property {string} [value] of an election's candidate
+ * @property {string} key
+ * @property {number} [held_ms]
  * @property {string} fencing_token
  * @property {string} session_id
  * @property {string} [mode]
@@ -21,6 +25,8 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
 /** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
+/** @typedef {Entry & {lock_key: string, age_ms: number}} Expiry */
+/** @typedef {{expiries: Expiry[], more: boolean, silent_nodes: number}} Expiries */
 /** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
@@ -182,7 +188,16 @@ export async function getLock(name, signal) {
     const [first] = (await listLocks({ prefix: `${name}/`, limit: "1" }, signal)).locks;
     return first?.lock_key === name ? { ...first, waiters: [], unlisted: first.waiters } : { holders: [], waiters: [] };
   }
-  return call(lockPath(name), signal);
+  return call(`${lockPath(name)}?details=true`, signal);
+}
+
+/**
+ * @param {{prefix?: string, lock_key?: string, limit: string}} query
+ * @param {AbortSignal} signal
+ * @returns {Promise<Expiries>}
+ */
+export function listExpiries(query, signal) {
+  return call(`api/v1/expiries?${new URLSearchParams(query)}`, signal);
 }
 
 /**

@@ -52,15 +52,6 @@ export class History {
     this.#stream = undefined;
   }
 
-  /**
-   * @param {string} token
-   * @returns {number | undefined} the milliseconds for which a holder has held the lock
-   */
-  heldMs(token) {
-    const at = this.#grants.get(token)?.grantedAt;
-    return at === undefined ? undefined : performance.now() - at;
-  }
-
   /** @returns {Grant[]} the grants that have ended, newest first */
   ended() {
     return [...this.#grants.values()].filter((grant) => grant.end).reverse();

@@ -5,7 +5,7 @@ import { byId, h, render } from "./dom.js";
 import { count, duration, number, unescaped, visibleName } from "./format.js";
 import { badge, client, empty, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
-import { currentRoute, locksUrl } from "./route.js";
+import { currentRoute, expiriesUrl, locksUrl } from "./route.js";
 import { currentLogin } from "./session.js";
 
 /** @import { Page, Summary } from "./api.js" */
@@ -85,9 +85,10 @@ function deniedView() {
 /** @returns {HTMLElement} */
 function emptyView() {
   if (cursors.length) return empty("No more locks", "The locks on this page have been released.");
-  if (shown?.holder) return empty("No matching locks", `No lock${shown.prefix ? " with this prefix" : ""} has a holder whose client ID or metadata contains `, userText(shown.holder), ".");
-  if (shown?.prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(shown.prefix), ".");
-  return empty("No locks are held", "A lock appears here while it has a holder or a waiter.");
+  if (shown?.holder) return empty("No matching locks", `No lock${shown.prefix ? " with this prefix" : ""} has a holder whose name or metadata contains `, userText(shown.holder), ".");
+  const expired = h("a", { href: expiriesUrl(shown?.prefix ?? "") }, "Show recent expiries");
+  if (shown?.prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(shown.prefix), ". ", expired);
+  return empty("No locks are held", "A lock appears here while it has a holder or a waiter. ", expired);
 }
 
 /**

@@ -2,10 +2,11 @@
 
 import { getLock } from "./api.js";
 import { byId, h, render } from "./dom.js";
+import { showLockExpiries } from "./expiries.js";
 import { count, duration, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { refreshList } from "./list.js";
-import { badge, client, clientName, empty, fact, notice, resultView, table, userLines, userText } from "./parts.js";
+import { badge, client, clientName, empty, fact, notice, ownerOf, resultView, table, userLines, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { confirmRelease } from "./release.js";
 
@@ -49,7 +50,9 @@ async function load(signal) {
 
 /** @param {Result<Lock>} result */
 function show(result) {
-  if (result.error?.kind === "denied") {
+  const denied = result.error?.kind === "denied";
+  showLockExpiries(denied ? "" : name); // an empty list would pass for a lock that never expired
+  if (denied) {
     render(root, empty("You may not read this lock", "It needs read permission for the prefix ", userText(`${name}/`), "."));
   } else {
     render(root, ...resultView(result, (lock) => [...view(lock), handOffs(history.ended())]));
@@ -120,7 +123,7 @@ function entryView(kind, entry, index) {
       h("span", { class: "client" }, clientName(entry), " ",
         entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared")),
       h("button", {
-        type: "button", class: "danger", "aria-label": `${action} ${visible(entry.client_id) || `token ${token}`}`,
+        type: "button", class: "danger", "aria-label": `${action} ${visible(ownerOf(entry)) || `token ${token}`}`,
         click: () => release({ kind, name, token, entry }),
       }, `${action}…`)),
     h("dl", { class: "facts inline" },
@@ -139,9 +142,8 @@ function entryView(kind, entry, index) {
  * @returns {Child}
  */
 function timeFact(holds, entry) {
-  const heldMs = holds ? history.heldMs(entry.fencing_token) : undefined;
-  if (heldMs !== undefined) return fact("Held for", duration(heldMs));
-  if (!entry.since_epoch_ms) return undefined;
+  if (entry.held_ms !== undefined) return fact("Held for", duration(entry.held_ms));
+  if (!entry.since_epoch_ms && !entry.waited_ms) return undefined;
   return holds ? fact("Requested", `${duration(entry.waited_ms)} ago`) : fact("Waiting", duration(entry.waited_ms));
 }
 

@@ -3,6 +3,7 @@
 import { getCheck } from "./api.js";
 import { showBudgets } from "./budgets.js";
 import { byId, render } from "./dom.js";
+import { showExpiries } from "./expiries.js";
 import { visibleName } from "./format.js";
 import { currentHealth, findings, healthBadge } from "./health.js";
 import { focusList, focusSearch, showList } from "./list.js";
@@ -20,7 +21,7 @@ import { resetUsage, showUsage } from "./usage.js";
 
 /** @import { Route } from "./route.js" */
 
-const titles = { locks: "Locks", cluster: "Cluster", load: "Load", usage: "Usage" };
+const titles = { locks: "Locks", expiries: "Expiries", cluster: "Cluster", load: "Load", usage: "Usage" };
 
 const pauseButton = byId("pause", HTMLButtonElement);
 const logoutButton = byId("logout", HTMLButtonElement);
@@ -52,7 +53,7 @@ function showHealth() {
   render(byId("banners", HTMLElement),
     ...(!health.data || health.leaderless ? statusErrors(status.result) : []),
     ...(health.data ? findings(health.data, shown?.page === "cluster") : []),
-    paused && notice("warn", "Updates are paused.", "Locks, shards and budgets may have changed since they were loaded."));
+    paused && notice("warn", "Updates are paused.", "Locks, expiries, shards and budgets may have changed since they were loaded."));
   render(byId("overview", HTMLElement), ...resultView(status.result, (data) => overview(data, health)));
 }
 
@@ -71,6 +72,7 @@ function show(route) {
   showHealth();
   showList(locks);
   showLock(locks?.lock ?? "");
+  showExpiries(route?.page === "expiries" ? route.prefix : undefined);
   showShards(route?.page === "cluster");
   showBudgets(route?.page === "load");
   showUsage(route?.page === "usage" ? route.under : undefined);

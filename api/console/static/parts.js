@@ -18,12 +18,22 @@ export function userText(text) {
 }
 
 /**
- * Names an entry's owner.
+ * Returns the name of an entry's owner, or "" if it has none.
+ * @param {Entry} entry
+ * @returns {string}
+ */
+export function ownerOf({ client_id: id, holder_name: name, value }) {
+  return [id, name].filter(Boolean).join(" · ") || (value ?? "");
+}
+
+/**
+ * Names an entry's owner, or else the entry's key.
  * @param {Entry} entry
  * @returns {HTMLElement}
  */
-export function clientName({ client_id: id, session_id: session }) {
-  return id ? userText(id) : h("span", { class: "muted" }, `session ${session}`);
+export function clientName(entry) {
+  const owner = ownerOf(entry);
+  return owner ? userText(owner) : h("span", { class: "muted" }, userText(entry.key));
 }
 
 /**

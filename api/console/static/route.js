@@ -1,13 +1,16 @@
 // The state in the URL's fragment, which makes every view linkable.
 
-/** @typedef {{page: "locks" | "cluster" | "load" | "usage", prefix: string, holder: string, sort: "waiters" | "name", lock: string, under: string}} Route */
+/** @typedef {{page: "locks" | "expiries" | "cluster" | "load" | "usage", prefix: string, holder: string, sort: "waiters" | "name", lock: string, under: string}} Route */
+
+/** @type {Route["page"][]} */
+const pages = ["locks", "expiries", "cluster", "load", "usage"];
 
 /** @returns {Route} */
 export function currentRoute() {
   const [path, ...query] = location.hash.split("?");
   const params = new URLSearchParams(query.join("?"));
   return {
-    page: path === "#/cluster" ? "cluster" : path === "#/load" ? "load" : path === "#/usage" ? "usage" : "locks",
+    page: pages.find((page) => path === `#/${page}`) ?? "locks",
     prefix: params.get("prefix") ?? "",
     holder: params.get("holder") ?? "",
     sort: params.get("sort") === "name" ? "name" : "waiters",
@@ -44,4 +47,12 @@ export function locksUrl(change) {
   if (sort === "name") params.set("sort", sort);
   if (lock) params.set("lock", lock);
   return params.size ? `#/locks?${params}` : "#/locks";
+}
+
+/**
+ * @param {string} prefix
+ * @returns {string}
+ */
+export function expiriesUrl(prefix) {
+  return prefix ? `#/expiries?${new URLSearchParams({ prefix })}` : "#/expiries";
 }

@@ -59,7 +59,7 @@ test("a lock shows its holders and its queue as they change", async (t) => {
 
   const pool = await node.acquire("pool", "", { permits: 2, of: 60, metadata: "host=b pid=8" });
   for (let i = 0; i < 51; i++) await node.acquire("pool", `taker ${i}`, { permits: 1, of: 60 });
-  await eventually(rows(page, "Locks", 0, 1), ["ledger|reader 1 +1", `pool|session ${pool.session_id} +51 host=b pid=8`]);
+  await eventually(rows(page, "Locks", 0, 1), ["ledger|reader 1 +1", `pool|pool/${pool.session_id} +51 host=b pid=8`]);
   await page.getByRole("link", { name: "pool" }).click();
   await see(page, "2 of 60 permits");
   await see(page, "2 not shown");
@@ -69,7 +69,7 @@ test("a lock shows its holders and its queue as they change", async (t) => {
   const { ID } = await node.call("/v3/lease/grant", { TTL: 3600 });
   await node.call("/v3/lock/lock", { name: base64("recipe"), lease: ID });
   await page.getByRole("link", { name: "recipe" }).click();
-  await see(page.locator("#lock"), `session ${BigInt(ID).toString(16)}`);
+  await see(page.locator("#lock"), `recipe/${BigInt(ID).toString(16)}`);
   await node.call("/v3/lease/revoke", { ID });
   await see(page, "This lock is free");
 });
@@ -88,6 +88,7 @@ test("a lock shows how long it has been held, and its recent holders", async (t)
   const held = page.locator(".holders .facts div", { hasText: "Held for" }).locator("dd");
   assert.ok(parseInt(await held.textContent()) * 1000 <= performance.now() - releasedAt, "the wait counts as held");
   const recent = rows(page, "Recent holders", 0, 1, 2);
+  await eventually(rows(page, "Recent holders", 0), ["first"]);
   assert.match((await recent()).join(), /^first\|([3-9]|\d\d)s\|(released|ended) \d+s ago$/);
 
   const [second] = (await node.call("/api/v1/locks/ledger")).holders;
@@ -96,15 +97,19 @@ test("a lock shows how long it has been held, and its recent holders", async (t)
   await eventually(rows(page, "Recent holders", 0), ["second", "first"]);
   await checkLooks(page);
 
-  // Without the history of its grant, a holder shows the time of its request.
+  // Without the history of its grant, a recent holder has no hold time.
   await node.call("/v3/kv/compaction", { revision: (await node.acquire("other", "client")).revision });
   await page.reload();
-  await see(page.locator(".holders"), "Requested");
+  await eventually(clients(page, "holders"), ["third"]);
   const [third] = (await node.call("/api/v1/locks/ledger")).holders;
-  await page.waitForResponse((response) => response.url().endsWith("/%6cedger"));
+  await page.waitForResponse((response) => response.url().includes("/%6cedger?"));
   await node.release({ ...third, lock_key: "ledger" });
   await see(page, "This lock is free");
   await eventually(rows(page, "Recent holders", 0, 1), ["third|–"]);
+
+  // If the node does not know when a holder got the lock, the console shows the time of the request.
+  await page.route("**/%6cedger?*", (route) => route.fulfill({ json: { holders: [{ ...third, waited_ms: 61_000 }], waiters: [] } }));
+  await see(page.locator(".holders"), /Requested\s*1m 1s ago/);
 });
 
 test("a tab that returns replays only recent events, and a hidden one holds no connection", async (t) => {
@@ -113,14 +118,13 @@ test("a tab that returns replays only recent events, and a hidden one holds no c
   const page = await open(t, node);
   const isWatch = (request) => request.url().includes("/watch?");
   await page.clock.install();
-  await page.getByRole("link", { name: "ledger" }).click();
-  await see(page, "Held for");
+  await Promise.all([page.waitForResponse(isWatch), page.getByRole("link", { name: "ledger" }).click()]);
 
   // With the clock paused, no timer can close the stream.
   await page.clock.pauseAt(await page.evaluate(() => Date.now() + 2000));
   await Promise.all([page.waitForEvent("requestfailed", isWatch), setHidden(page, true)]);
 
-  await page.route("**/%6cedger", (route) => route.fulfill({ json: { revision: 1_000_000, holders: [], waiters: [] } }));
+  await page.route("**/%6cedger?*", (route) => route.fulfill({ json: { revision: 1_000_000, holders: [], waiters: [] } }));
   const [watch] = await Promise.all([page.waitForRequest(isWatch), setHidden(page, false)]);
   assert.match(watch.url(), /from=990001$/);
 });
@@ -291,7 +295,7 @@ test("tokens above 2^53 are not rounded", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
   const token = "9007199254740993";
-  await page.route("**/api/v1/locks/%62ig", (route) => route.fulfill({
+  await page.route("**/api/v1/locks/%62ig?*", (route) => route.fulfill({
     body: `{"holders":[{"client_id":"c","fencing_token":${token},"session_id":"1","metadata":"\\"fencing_token\\":1"}],"waiters":[]}`,
   }));
   await page.goto(`${node.url}/ui/#/locks?lock=big`);
