@@ -65,7 +65,7 @@ func (s *Service) Details(ctx context.Context, q *Queue, e *Standing, timeline T
 }
 
 // grantRevision finds the revision at which a holder of q got the lock, as precisely as the timeline can date it. A holder
-// stays one (Q2), so a binary search works. If that revision has been compacted, it returns the holder's token.
+// stays one (Q2), so a binary search works. It fails if that revision has been compacted.
 func (s *Service) grantRevision(ctx context.Context, q *Queue, holder EntryRef, timeline Timeline) (int64, error) {
 	now := time.Now()
 	distinct := func(a, b int64) bool {
@@ -92,7 +92,7 @@ func (s *Service) grantRevision(ctx context.Context, q *Queue, holder EntryRef, 
 		}
 	}
 	if compacted {
-		return holder.Token, nil
+		return 0, mvcc.ErrCompacted
 	}
 	return high, nil
 }

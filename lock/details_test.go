@@ -64,10 +64,14 @@ func TestDetailsTellTheWaitFromTheTimeHeld(t *testing.T) {
 		}
 
 		// A compaction before the grant changes nothing. After one beyond it, only the request is known.
-		for _, step := range []struct{ second, want int }{{30, 20}, {50, 60}} {
-			_, err := e.router.Compact(e.ctx(), &pb.CompactionRequest{Revision: timeline.revs[step.second], Physical: true})
+		compacted := func(second int) Details {
+			_, err := e.router.Compact(e.ctx(), &pb.CompactionRequest{Revision: timeline.revs[second], Physical: true})
 			check(t, err)
-			e.wantAge("the grant after a compaction", e.details(0, &timeline).Granted, time.Duration(step.want)*time.Second)
+			return e.details(0, &timeline)
+		}
+		e.wantAge("the grant after a compaction", compacted(30).Granted, 20*time.Second)
+		if d := compacted(50); !d.Granted.IsZero() || d.Requested.IsZero() {
+			t.Errorf("without the history of the grant: %+v", d)
 		}
 	})
 }

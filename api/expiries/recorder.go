@@ -142,6 +142,8 @@ func (r *Recorder) write(ctx context.Context, e *latchkeyv1.Expiry) {
 	}
 	if h.HeldMs != nil {
 		attrs = append(attrs, slog.Duration("held", time.Duration(h.GetHeldMs())*time.Millisecond))
+	} else if h.GetWaitedMs() > 0 {
+		attrs = append(attrs, slog.Duration("held_at_most", time.Duration(h.GetWaitedMs())*time.Millisecond))
 	}
 	if h.GetClientId() != "" && h.GetHolderName() != "" {
 		attrs = append(attrs, slog.String("holder_name", h.GetHolderName()))

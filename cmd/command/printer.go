@@ -113,12 +113,15 @@ func metadataOf(p *latchkeyv1.Place) string {
 	return text
 }
 
-// timeHeld returns how long a holder has had its lock, or "" if that is unknown.
+// timeHeld returns how long a holder has had its lock, or else an upper bound, or "".
 func timeHeld(p *latchkeyv1.Place) string {
-	if p.HeldMs == nil {
-		return ""
+	switch {
+	case p.HeldMs != nil:
+		return (time.Duration(p.GetHeldMs()) * time.Millisecond).Round(time.Second).String()
+	case p.GetWaitedMs() > 0:
+		return "<" + milliseconds(p.GetWaitedMs())
 	}
-	return (time.Duration(p.GetHeldMs()) * time.Millisecond).Round(time.Second).String()
+	return ""
 }
 
 // summary prints a lock of a list.
@@ -161,7 +164,7 @@ func (p *printer) lock(l *latchkeyv1.Lock) {
 	}
 	p.columns("PLACE", "CLIENT", "TOKEN", "MODE", "FOR", "REMAINING", "METADATA")
 	for _, h := range l.Holders {
-		p.row("holder", who(h), h.FencingToken, mode(h), cmp.Or(timeHeld(h), milliseconds(h.WaitedMs)), milliseconds(h.RemainingMs), metadataOf(h))
+		p.row("holder", who(h), h.FencingToken, mode(h), timeHeld(h), milliseconds(h.RemainingMs), metadataOf(h))
 		if h.MinimumRemainingMs > 0 {
 			p.row(delayKind(true), "", h.FencingToken, "", "", milliseconds(h.MinimumRemainingMs), "")
 		}

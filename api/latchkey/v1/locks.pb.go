@@ -866,7 +866,7 @@ type Place struct {
 	// value is the start of a value that etcd's API wrote, such as an election candidate's.
 	Value string `protobuf:"bytes,15,opt,name=value,proto3" json:"value,omitempty"`
 	// held_ms is how long a holder has had the lock, to within a second or 1%. It is absent if the node
-	// does not know. It includes the wait if the history at the grant has been compacted.
+	// does not know, as after a restart or a compaction. waited_ms is then an upper bound.
 	HeldMs        *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
