@@ -68,7 +68,7 @@ func (o *overloadLog) note(u budget.Usage) {
 		heaviest[i] = fmt.Sprintf("%s (holds %d, %d waiting)", c.Client, c.Held, c.Waiting)
 	}
 	o.log.Warn("a budget is exhausted; slow down its heaviest clients or raise its limit",
-		slog.String("budget", u.Name), slog.Int64("limit", u.Limit), slog.Int64("used", u.Used), slog.Int("waiting", u.Waiting),
+		slog.String("budget", u.Name), slog.Int64("budget_limit", u.Limit), slog.Int64("used", u.Used), slog.Int("waiting", u.Waiting),
 		slog.Uint64("refused", u.Refusals-last.Refusals), slog.Any("heaviest", heaviest))
 }
 

@@ -123,6 +123,7 @@ func audited(req any) (target string, details []slog.Attr, ok bool) {
 	with := func(attrs ...slog.Attr) []slog.Attr { return attrs }
 	str := func(name, value string) slog.Attr { return slog.String(name, bounded.Message(value)) }
 	member := func(id uint64) string { return fmt.Sprintf("%x", id) }
+	node := func(id uint64) slog.Attr { return slog.String("node", member(id)) }
 	switch r := req.(type) {
 	case *latchkeyv1.ForceReleaseRequest:
 		return r.GetLockKey(), with(slog.Int64("fencing_token", r.GetFencingToken()), str("reason", r.GetReason())), true
@@ -147,13 +148,13 @@ func audited(req any) (target string, details []slog.Attr, ok bool) {
 	case *pb.MemberAddRequest:
 		return strings.Join(r.GetPeerURLs(), ","), with(slog.Bool("learner", r.GetIsLearner())), true
 	case *pb.MemberUpdateRequest:
-		return member(r.GetID()), with(str("peer_urls", strings.Join(r.GetPeerURLs(), ","))), true
+		return member(r.GetID()), with(node(r.GetID()), str("new_peer_urls", strings.Join(r.GetPeerURLs(), ","))), true
 	case *pb.MemberRemoveRequest:
 		return member(r.GetID()), nil, true
 	case *pb.MemberPromoteRequest:
-		return member(r.GetID()), nil, true
+		return member(r.GetID()), with(node(r.GetID())), true
 	case *pb.MoveLeaderRequest:
-		return member(r.GetTargetID()), nil, true
+		return member(r.GetTargetID()), with(node(r.GetTargetID())), true
 	case *pb.AlarmRequest:
 		if r.GetAction() != pb.AlarmRequest_GET {
 			return member(r.GetMemberID()), with(str("alarm", r.GetAlarm().String()), str("change", r.GetAction().String())), true

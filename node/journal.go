@@ -12,6 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/node/config"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -100,9 +101,9 @@ func (j *journal) run(ctx context.Context) {
 // node returns the log attribute for a node. Alarms of node 0 apply to the whole cluster.
 func (j *journal) node(id uint64) slog.Attr {
 	if id == 0 {
-		return slog.String("node", "all")
+		return slog.Group("node", slog.String("name", "all"))
 	}
-	return slog.Group("node", slog.String("name", j.seen.Nodes[id].Name), slog.String("id", fmt.Sprintf("%x", id)))
+	return member.NodeAttr(j.seen.Nodes[id].Name, id)
 }
 
 func (j *journal) logLeader(led leading) {
@@ -176,11 +177,11 @@ func (j *journal) logState(state *system.State) {
 		return
 	}
 	if v := state.Cluster.Version; v > was.Cluster.Version && was.Cluster.Version > 0 {
-		j.log.Info("cluster version raised", slog.Uint64("version", uint64(v)))
+		j.log.Info("cluster version raised", slog.Uint64("cluster_version", uint64(v)))
 	}
 	for _, n := range state.SortedNodes() {
 		if before, known := was.Nodes[n.ID]; !known {
-			j.log.Info("member added", slog.String("node", fmt.Sprintf("%x", n.ID)), slog.Any("peer_urls", n.PeerURLs))
+			j.log.Info("member added", j.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
 		} else if n.Leaving && !before.Leaving {
 			j.log.Info("member is being removed", j.node(n.ID))
 		}
@@ -190,7 +191,7 @@ func (j *journal) logState(state *system.State) {
 	}
 	for id := range state.Removed {
 		if _, known := was.Removed[id]; !known {
-			j.log.Info("member removed", slog.String("node", fmt.Sprintf("%x", id)))
+			j.log.Info("member removed", member.NodeAttr(was.Nodes[id].Name, id))
 		}
 	}
 	for _, a := range state.Alarms {
@@ -257,5 +258,5 @@ func (n *Node) sayServing() {
 		at = append(at, a.String())
 	}
 	n.log.Info("serving clients", slog.Any("addresses", at), slog.String("id", fmt.Sprintf("%x", n.cluster.MemberID())),
-		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shards", len(n.replicas.Serving())))
+		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shard_count", len(n.replicas.Serving())))
 }

@@ -59,7 +59,11 @@ func (n *Node) newMember(o *Options) (err error) {
 		Compaction: member.Compaction{NearQuota: c.CompactNearQuota, Period: c.CompactionPeriod, Revisions: c.CompactionRevisions},
 		Limits:     limitsOf(c), Tokens: n.tokens, TokenTTL: c.AuthTokenTTL, Observer: n.metrics, Fail: n.fail, Log: n.log,
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	n.names.Use(n.member.Roster)
+	return nil
 }
 
 // openHosts opens the Raft logs, the last files that a first start creates.

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/latchkey-db/latchkey/cmd/command/kube"
+	"github.com/latchkey-db/latchkey/internal/base/jsonlog"
 )
 
 // chartHelper runs the subcommands of latchkey kubernetes.
@@ -27,7 +28,7 @@ type chartHelper struct {
 
 // kubernetesCommand is hidden, because only the Helm chart's pods run it.
 func kubernetesCommand(s Streams) *cobra.Command {
-	h := &chartHelper{streams: s, log: slog.New(slog.NewJSONHandler(s.Err, nil))}
+	h := &chartHelper{streams: s, log: slog.New(jsonlog.NewHandler(s.Err, nil))}
 	parent := &cobra.Command{Use: "kubernetes", Short: "Commands that the Helm chart runs", Hidden: true}
 	account := parent.PersistentFlags().String("service-account", "", "`directory` with the service account's ca.crt, namespace and token")
 	command := func(use, short string, args int, run func(context.Context, []string) error) *cobra.Command {

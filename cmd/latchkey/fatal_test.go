@@ -22,15 +22,26 @@ func TestFatalErrorGoesToTheLogOutputs(t *testing.T) {
 		}
 		must(t, stderr.Close())
 		printed, err := os.ReadFile(dir + "/stderr")
-		if must(t, err); strings.Count(string(printed), text) != 1 || !strings.HasPrefix(string(printed), "latchkey: ") {
+		if must(t, err); strings.Count(string(printed), text) != 1 {
 			t.Errorf("%s: standard error has %q", flag, printed)
 		}
 		logged, _ := os.ReadFile(dir + "/log")
-		for _, output := range [][]byte{logged, stdout.Bytes()} {
+		for _, output := range [][]byte{logged, stdout.Bytes(), printed} {
 			var record struct{ Level, Error string }
 			if json.Unmarshal(output, &record) != nil || record.Level != "ERROR" || !strings.Contains(record.Error, text) {
 				t.Errorf("%s: an output has %q", flag, output)
 			}
+		}
+	}
+}
+
+func TestFatalErrorIsPlainUnlessStandardErrorHasAJSONLog(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	for _, flags := range [][]string{{"--log-format=console"}, {"--log-format=json", "--log-outputs=stdout"}} {
+		var stdout, stderr bytes.Buffer
+		code := run(true, nodeFlags(t.TempDir(), append(flags, "--max-txn-ops=x")...), nil, &stdout, &stderr)
+		if got := stderr.String(); code != exitUsage || !strings.HasPrefix(got, "latchkey: ") || strings.Count(got, "\n") != 1 {
+			t.Errorf("%s: exit code %d, and standard error has %q", flags, code, got)
 		}
 	}
 }

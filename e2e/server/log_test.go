@@ -51,7 +51,7 @@ func TestLogTellsWhatHappens(t *testing.T) {
 	for _, want := range []string{
 		`INFO msg=starting version=\d+\.\d+\.\d+\S* commit=\S+ name=default id=\w+ data_dir=` + regexp.QuoteMeta(p.Dir),
 		`INFO msg="leader elected" node\.name=default node\.id=\w+ term=\d+ here=true`,
-		`INFO msg="serving clients" addresses=\[` + regexp.QuoteMeta(p.Addr) + `\] id=\w+ cluster=\w+ shards=\d+`,
+		`INFO msg="serving clients" addresses=\[` + regexp.QuoteMeta(p.Addr) + `\] id=\w+ cluster=\w+ shard_count=\d+`,
 		`INFO msg="auth changed" user=root change=added`,
 		`INFO msg="auth changed" role=root change=added`,
 		`INFO msg="auth switched" on=true`,

@@ -69,7 +69,7 @@ func (m *Mesh) checkAddress(ctx context.Context, conn net.Conn, g *greeting) *de
 	}
 	who := caller{from, g.Node}
 	about := func(remedy string, err error) *slog.Logger {
-		return m.cfg.Log.With(slog.String("peer", fmt.Sprintf("%x", g.Node)), slog.String("address", from.String()),
+		return m.cfg.Log.With(slog.String("node", fmt.Sprintf("%x", g.Node)), slog.String("address", from.String()),
 			slog.String("common_name", cert.Subject.CommonName), slog.String("error", err.Error()), slog.String("remedy", remedy))
 	}
 	switch m.cfg.Addresses() {

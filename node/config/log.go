@@ -11,24 +11,28 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/jsonlog"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
 // Outputs are the open log outputs.
 type Outputs struct {
 	files closers
-	// besideStderr writes to the outputs that are not standard error.
-	besideStderr slog.Handler
+	// fatal writes the last record, and fatalToStderr says whether standard error is among its outputs.
+	fatal         slog.Handler
+	fatalToStderr bool
 }
 
 // Close closes the files.
 func (o *Outputs) Close() error { return o.files.Close() }
 
-// LogFatal logs the error that ends the process, whatever the log level. It skips standard error, where the caller prints it.
-func (o *Outputs) LogFatal(err error) {
+// LogFatal logs the error that ends the process, whatever the log level. Standard error gets the record only if it has
+// a JSON log, where every line must be JSON. If the result is false, the caller prints the error there.
+func (o *Outputs) LogFatal(err error) (onStderr bool) {
 	r := slog.NewRecord(time.Now(), slog.LevelError, "exiting", 0)
 	r.AddAttrs(slog.String("error", err.Error()))
-	_ = o.besideStderr.Handle(context.Background(), r) // standard error still gets it
+	failed := o.fatal.Handle(context.Background(), r)
+	return o.fatalToStderr && failed == nil
 }
 
 // OpenLog returns the logger that the configuration asks for. stdout and stderr
@@ -36,8 +40,8 @@ func (o *Outputs) LogFatal(err error) {
 // outputs are written one after the other.
 func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, *Outputs, error) {
 	var (
-		all, beside []io.Writer
-		files       closers
+		all, fatal []io.Writer
+		outputs    Outputs
 	)
 	for _, name := range c.LogOutputs {
 		w := stdout
@@ -47,16 +51,20 @@ func (c *Config) OpenLog(stdout, stderr io.Writer) (*slog.Logger, *Outputs, erro
 		case name != "stdout":
 			f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 			if err != nil {
-				return nil, nil, errors.Join(fmt.Errorf("open log output: %w", err), files.Close())
+				return nil, nil, errors.Join(fmt.Errorf("open log output: %w", err), outputs.Close())
 			}
-			w, files = f, append(files, f)
+			w, outputs.files = f, append(outputs.files, f)
 		}
 		all = append(all, w)
-		if !isStderr(name) && !sameFile(w, stderr) {
-			beside = append(beside, w)
+		switch {
+		case !isStderr(name) && !sameFile(w, stderr):
+			fatal = append(fatal, w)
+		case c.LogFormat == JSONLog && !outputs.fatalToStderr:
+			fatal, outputs.fatalToStderr = append(fatal, w), true
 		}
 	}
-	return slog.New(c.logHandler(io.MultiWriter(all...))), &Outputs{files, c.logHandler(io.MultiWriter(beside...))}, nil
+	outputs.fatal = c.logHandler(io.MultiWriter(fatal...))
+	return slog.New(c.logHandler(io.MultiWriter(all...))), &outputs, nil
 }
 
 // sameFile reports whether two writers are the same file, terminal or pipe.
@@ -83,7 +91,7 @@ func (c *Config) LogFiles() []string {
 func (c *Config) logHandler(w io.Writer) slog.Handler {
 	o := &slog.HandlerOptions{Level: c.LogLevel, ReplaceAttr: redact.Attr}
 	if c.LogFormat == JSONLog {
-		return slog.NewJSONHandler(w, o)
+		return jsonlog.NewHandler(w, o)
 	}
 	return slog.NewTextHandler(w, o)
 }

@@ -407,7 +407,7 @@ func TestOpenLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	log.Debug("dropped")
-	log.Info("kept", slog.Int("n", 1))
+	log.Info("kept", slog.Int("shard", 1))
 	if err := closer.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -418,7 +418,7 @@ func TestOpenLog(t *testing.T) {
 	for name, b := range map[string][]byte{"stdout": stdout.Bytes(), "stderr": stderr.Bytes(), "file": file} {
 		var line struct {
 			Msg string `json:"msg"`
-			N   int    `json:"n"`
+			N   int    `json:"shard"`
 		}
 		if err := json.Unmarshal(b, &line); err != nil || line.Msg != "kept" || line.N != 1 {
 			t.Errorf("%s: %q: %v", name, b, err)

@@ -85,7 +85,7 @@ func (m *Member) raiseVersion(ctx context.Context) error {
 	if err := m.Cluster.RaiseVersion(ctx, m.c.Identity().Migrated); err != nil {
 		return err
 	}
-	m.log.Info("cluster version raised", slog.Any("from", from), slog.Int("version", system.OldestVersion))
+	m.log.Info("cluster version raised", slog.Any("from_version", from), slog.Int("cluster_version", system.OldestVersion))
 	return nil
 }
 

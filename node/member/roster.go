@@ -187,12 +187,15 @@ func (r *Roster) ReplicaOf(shardID, node uint64) uint64 {
 }
 
 // Name returns a node's name, or its ID if it has none yet.
-func (r *Roster) Name(node uint64) string {
+func (r *Roster) Name(node uint64) string { return cmp.Or(r.knownName(node), fmt.Sprintf("%x", node)) }
+
+// knownName returns a node's name, or "". It takes no lock, so a log call can use it.
+func (r *Roster) knownName(node uint64) string {
 	name := r.system.State().Nodes[node].Name
 	if at := replicaOf(r.first, node); name == "" && at > 0 {
 		name = r.first[at-1].Name
 	}
-	return cmp.Or(name, fmt.Sprintf("%x", node))
+	return name
 }
 
 // Leaving reports whether this node is being removed.

@@ -31,7 +31,7 @@ func (m *Member) serveVersion(ctx context.Context, announce uint32) (supported u
 func (m *Member) logHold() {
 	if s := m.Cluster.State(); max(s.Cluster.Version, s.Nodes[m.Roster.self].Version) < system.Version {
 		m.log.Info("holding the cluster version; newer features stay off until latchkey upgrade finalize",
-			slog.Any("version", s.Cluster.Version), slog.Int("supported", system.Version))
+			slog.Any("cluster_version", s.Cluster.Version), slog.Int("supported", system.Version))
 	}
 }
 

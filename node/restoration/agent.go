@@ -231,7 +231,7 @@ func (r *run) coordinate(ctx context.Context, now round) (id datadir.Identity, d
 			r.c.Log.Warn("every listed node is empty; the grace period of the automatic restore starts", slog.Duration("grace", now.grace()))
 		} else {
 			r.waitLog().Warn("the grace period of the automatic restore starts again: these nodes have restarted, were called by a member, or see other backups",
-				slog.Any("nodes", changed))
+				slog.Any("changed_nodes", changed))
 		}
 		r.first, r.since, r.selected = now, time.Now(), ""
 		return id, false, nil
