@@ -13,8 +13,10 @@ export class Transport {
     readonly cluster: Cluster,
     readonly timeout: number,
   ) {
-    const gate = (slots: number) => new Gate(slots, () => cluster.patience);
-    this.gates = { newCalls: gate(32), holders: gate(128), waiters: gate(64), releases: gate(64) };
+    const gate = (slots: number, yieldsTo?: Gate[]) => new Gate(slots, () => cluster.patience, yieldsTo);
+    const started = { holders: gate(128), waiters: gate(64), releases: gate(64) };
+    // If the client cannot keep up with the leases that it has, it opens no more.
+    this.gates = { ...started, newCalls: gate(32, Object.values(started)) };
   }
 
   /** Returns a limit that fails with UnavailableError. `action` completes the sentence "cannot ...". */
