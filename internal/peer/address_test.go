@@ -206,7 +206,7 @@ func TestUnenforcedAddresses(t *testing.T) {
 	if err := errors.Join(warning.greet("192.0.2.1"), hanging.greet("hangs.test"), skipping.greet("192.0.2.1")); err != nil {
 		t.Fatal(err)
 	}
-	warning.wantLog("admitted a peer", "peer=2", "address=127.0.0.1", "--peer-verify-client-san")
+	warning.wantLog("admitted a peer", "node=2", "address=127.0.0.1", "--peer-verify-client-san")
 	if len(skipping.log) > 0 {
 		t.Error(<-skipping.log)
 	}

@@ -23,7 +23,7 @@ func (c trickle) Read(b []byte) (int, error) {
 func TestSlowMessageArrivesAndSilenceIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		m := New(Config{Timeout: 5 * time.Second, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		m := New(Config{Timeout: 5 * time.Second, Log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 		defer m.Close()
 		near, far := net.Pipe()
 		defer near.Close()
@@ -37,7 +37,7 @@ func TestSlowMessageArrivesAndSilenceIsLogged(t *testing.T) {
 			t.Errorf("received %d bytes: %v", got, err)
 		}
 		m.logEnd(route{2, "data"}, carriesMessages, "inbound", err)
-		if !strings.Contains(log.String(), errSilent.Error()) {
+		if !strings.Contains(log.String(), errSilent.Error()) || !strings.Contains(log.String(), "level=DEBUG") {
 			t.Errorf("log: %q", log.String())
 		}
 	})
