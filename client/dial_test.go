@@ -37,7 +37,8 @@ func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
 }
 
 func TestDialLogsFailedAttemptsOnlyForDebugging(t *testing.T) {
-	for level, want := range map[slog.Level]bool{slog.LevelInfo: false, slog.LevelDebug: true} {
+	for _, level := range []slog.Level{slog.LevelInfo, slog.LevelDebug} {
+		want := level == slog.LevelDebug
 		path := filepath.Join(t.TempDir(), "log")
 		log, err := os.Create(path)
 		check(t, err)

@@ -10,7 +10,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"os/signal"
@@ -52,7 +51,7 @@ func run(endpoints string) error {
 			fmt.Printf("the configuration is %q\n", value)
 		})
 		if ctx.Err() == nil {
-			slog.WarnContext(ctx, "keeping the last configuration, and reading it again", slog.Any("error", err))
+			fmt.Fprintln(os.Stderr, "keeping the last configuration, and reading it again:", err)
 		}
 		pause(ctx)
 	}

@@ -10,7 +10,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -112,7 +111,7 @@ func discover(ctx context.Context, etcd *clientv3.Client, use func(addresses []s
 // retry repeats fn until ctx ends. It waits for a random time in between, so that a fleet does not retry in lockstep.
 func retry(ctx context.Context, fn func() error) {
 	for err := fn(); ctx.Err() == nil; err = fn() {
-		slog.WarnContext(ctx, "retrying", slog.Any("error", err))
+		fmt.Fprintln(os.Stderr, "retrying:", err)
 		select {
 		case <-time.After(time.Second + rand.N(time.Second)):
 		case <-ctx.Done():

@@ -24,6 +24,7 @@ const (
 
 // kinds has every key that is not a text. A released key must keep its kind, because stores keep their schemas.
 var kinds = byKey(map[kind]string{
+	text: ``, // all other keys
 	integer: `at backup_revision budget_limit bytes cluster_version compacted connections factor fencing_token free_bytes
 		from_version history_bytes led_here log_bytes max needed_bytes next_shard nodes offset omitted quota_bytes refused
 		replica reserve_bytes revision shard shard_count size_bytes snapshot_bytes spans streams successor_revision
