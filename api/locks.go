@@ -32,6 +32,8 @@ const (
 	// Get adds details to maxDetailed entries, and spends at most detailsTimeout on that.
 	maxDetailed    = 64
 	detailsTimeout = time.Second
+	// listedValueBytes is how much of a leader's value a list has.
+	listedValueBytes = 256
 )
 
 // locksService is the Locks service.
@@ -301,8 +303,22 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 			}
 			resp.Locks = append(resp.Locks, summary)
 		}
+		if r.GetValues() {
+			s.addValues(ctx, page, resp)
+		}
 		return resp, nil
 	})
+}
+
+// addValues adds the leaders' values to resp, which describes page. A leader is its lock's only holder.
+func (s *locksService) addValues(ctx context.Context, page *lock.Page, resp *latchkeyv1.ListResponse) {
+	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
+	defer cancel()
+	for i, l := range page.Locks {
+		if len(l.Holders) == 1 && ctx.Err() == nil {
+			resp.Locks[i].Holders[0].Value = utf8Text(s.locks.Value(ctx, &l.Holders[0], page.Revision, listedValueBytes))
+		}
+	}
 }
 
 // Watch streams a lock's events.

@@ -60,7 +60,7 @@ func (s *locksService) ListExpiries(ctx context.Context, r *latchkeyv1.ListExpir
 func selectExpiries(
 	all *latchkeyv1.ListExpiriesResponse, r *latchkeyv1.ListExpiriesRequest, readable func(prefix []byte) bool,
 ) *latchkeyv1.ListExpiriesResponse {
-	resp := &latchkeyv1.ListExpiriesResponse{SilentNodes: all.GetSilentNodes()}
+	resp := &latchkeyv1.ListExpiriesResponse{SilentNodes: all.GetSilentNodes(), CompleteMs: all.GetCompleteMs()}
 	limit, size := cmp.Or(int(r.GetLimit()), defaultListed), 0
 	for _, e := range all.GetExpiries() {
 		queue := keys.Directory(e.GetHolder().GetKey())

@@ -49,19 +49,26 @@ func (s *Service) Details(ctx context.Context, q *Queue, e *Standing, timeline T
 		}
 		return time.Time{}
 	}
-	d := Details{Requested: timeOf(e.Token)}
-	if e.Asked == 0 {
-		kv, _ := s.keyAt(ctx, e.Key, q.Revision)
-		if value := kv.GetValue(); !bytes.HasPrefix(value, []byte(queue.ValuePrefix)) {
-			d.Value = string(value[:min(len(value), MaxMetadata)])
-		}
-	}
+	d := Details{Value: s.Value(ctx, e, q.Revision, MaxMetadata), Requested: timeOf(e.Token)}
 	if e.Holds {
 		if rev, err := s.grantRevision(ctx, q, e.EntryRef, timeline); err == nil {
 			d.Granted = timeOf(rev)
 		}
 	}
 	return d
+}
+
+// Value returns up to limit bytes of an entry's value at a revision, if etcd's API wrote it. It returns "" after an error.
+func (s *Service) Value(ctx context.Context, e *Standing, rev int64, limit int) string {
+	if e.Asked != 0 {
+		return ""
+	}
+	kv, _ := s.keyAt(ctx, e.Key, rev)
+	value := kv.GetValue()
+	if bytes.HasPrefix(value, []byte(queue.ValuePrefix)) {
+		return ""
+	}
+	return string(value[:min(len(value), limit)])
 }
 
 // grantRevision finds the revision at which a holder of q got the lock, as precisely as the timeline can date it. A holder

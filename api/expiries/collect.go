@@ -27,7 +27,7 @@ type Peers interface {
 
 // Serve returns this node's records for another node's Collect.
 func (l *Log) Serve() ([]byte, error) {
-	encoded, err := proto.Marshal(&latchkeyv1.ListExpiriesResponse{Expiries: l.recent()})
+	encoded, err := proto.Marshal(l.recent())
 	if err != nil {
 		return nil, fmt.Errorf("encode expiries: %w", err)
 	}
@@ -55,14 +55,16 @@ func (l *Log) Collect(ctx context.Context, peers Peers) *latchkeyv1.ListExpiries
 		})
 	}
 	asking.Wait()
-	all, silent := l.recent(), 0
+	all := l.recent()
 	for _, resp := range responses {
-		all = append(all, resp.GetExpiries()...)
 		if resp == nil {
-			silent++
+			all.SilentNodes++
+		} else {
+			all.Expiries, all.CompleteMs = append(all.Expiries, resp.GetExpiries()...), min(all.CompleteMs, resp.GetCompleteMs())
 		}
 	}
-	return &latchkeyv1.ListExpiriesResponse{Expiries: merge(all), SilentNodes: int32(silent)}
+	all.Expiries = merge(all.Expiries)
+	return all
 }
 
 // merge keeps one of the replicas' records of each expiry, preferably one with the time held, and sorts them newest first.

@@ -92,7 +92,7 @@ func TestCrashedFleetCostsFewReads(t *testing.T) {
 			n.KeyExpired([]byte(key), int64(10_000+i), true)
 		}
 		log := n.finish()
-		if got := names(n.recent()); !slices.Equal(got, []string{"a"}) || n.queueReads > 5 {
+		if got := names(n.recent().GetExpiries()); !slices.Equal(got, []string{"a"}) || n.queueReads > 5 {
 			t.Errorf("recorded %v after %d reads of the queue", got, n.queueReads)
 		}
 		if !strings.Contains(log, "lock=a holder=web:7 token=1 held=1.5s") || strings.Count(log, "\n") != 1 || strings.Contains(log, "secret") {
@@ -109,7 +109,7 @@ func TestFollowersRecordSilentlyAndSkipTheirReplay(t *testing.T) {
 		n.KeyExpired([]byte(old[0]), 10, false)
 		n.KeyExpired([]byte(fresh[0]), 11, false)
 		log := n.finish()
-		all := n.recent()
+		all := n.recent().GetExpiries()
 		if !slices.Equal(names(all), []string{"fresh"}) || log != "" {
 			t.Fatalf("recorded %v, and logged %q", names(all), log)
 		}
@@ -140,8 +140,8 @@ func TestMassExpiryIsBoundedAndCounted(t *testing.T) {
 			}
 			counted += omitted + unexamined
 		}
-		if named < lineBurst || named > lineBurst+10 || named+counted != locks+1 || len(n.recent()) != maxRecords {
-			t.Errorf("%d expiries are named, %d counted and %d kept", named, counted, len(n.recent()))
+		if named < lineBurst || named > lineBurst+10 || named+counted != locks+1 || len(n.recent().GetExpiries()) != maxRecords {
+			t.Errorf("%d expiries are named, %d counted and %d kept", named, counted, len(n.recent().GetExpiries()))
 		}
 	})
 }
@@ -154,13 +154,17 @@ func TestRecordsAreBoundedByBytes(t *testing.T) {
 		for i := range maxRecords {
 			keys = append(keys, n.queue(fmt.Sprint("l", i), 1)...)
 		}
+		time.Sleep(time.Hour)
 		for i, key := range keys {
 			n.KeyExpired([]byte(key), int64(i+2), false)
 		}
 		n.finish()
-		kept := names(n.recent())
+		kept := names(n.recent().GetExpiries())
 		if len(kept) > maxRecordBytes/lock.MaxMetadata || kept[len(kept)-1] != fmt.Sprint("l", maxRecords-1) {
 			t.Errorf("%d records are kept, up to %s", len(kept), kept[len(kept)-1])
+		}
+		if got := n.recent().GetCompleteMs(); got != time.Minute.Milliseconds() {
+			t.Errorf("the log claims to be complete for %d ms", got)
 		}
 	})
 }

@@ -18,7 +18,7 @@ import (
 // Bounds of the keys that wait to be examined, and of the records that a node keeps.
 const (
 	maxPending, maxPendingBytes = 10_000, 1 << 20
-	maxRecords, maxRecordBytes  = 1000, 1 << 20
+	maxRecords, maxRecordBytes  = 10_000, 2 << 20
 )
 
 // Log has a node's recent expiries. It is safe for concurrent use.
@@ -35,6 +35,8 @@ type Log struct {
 	// records are oldest first.
 	records     []record
 	recordBytes int
+	// completeSince is when the log started, or else the time of the latest expiry that it has lost.
+	completeSince time.Time
 }
 
 // expiredKey is a key that revision rev has deleted.
@@ -54,7 +56,7 @@ type record struct {
 }
 
 // New returns an empty log.
-func New() *Log { return &Log{wake: make(chan struct{}, 1)} }
+func New() *Log { return &Log{wake: make(chan struct{}, 1), completeSince: time.Now()} }
 
 // KeyExpired is the method of shard.KeyObserver.
 func (l *Log) KeyExpired(key []byte, rev int64, leading bool) {
@@ -67,6 +69,7 @@ func (l *Log) KeyExpired(key []byte, rev int64, leading bool) {
 		if leading {
 			l.skipped++
 		}
+		l.completeSince = time.Now()
 		return
 	}
 	l.pending = append(l.pending, expiredKey{key: string(key), rev: rev, at: time.Now(), leading: leading})
@@ -103,14 +106,28 @@ func (l *Log) add(r record) {
 	defer l.mu.Unlock()
 	l.records, l.recordBytes = append(l.records, r), l.recordBytes+r.size
 	for len(l.records) > maxRecords || l.recordBytes > maxRecordBytes {
+		l.lostLocked(l.records[0].at)
 		l.recordBytes -= l.records[0].size
 		l.records[0] = record{}
 		l.records = l.records[1:]
 	}
 }
 
+// lost notes that an expiry of the given time is not recorded.
+func (l *Log) lost(at time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lostLocked(at)
+}
+
+func (l *Log) lostLocked(at time.Time) {
+	if at.After(l.completeSince) {
+		l.completeSince = at
+	}
+}
+
 // recent returns the records with their present ages.
-func (l *Log) recent() []*latchkeyv1.Expiry {
+func (l *Log) recent() *latchkeyv1.ListExpiriesResponse {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := make([]*latchkeyv1.Expiry, len(l.records))
@@ -118,5 +135,5 @@ func (l *Log) recent() []*latchkeyv1.Expiry {
 		e := r.expiry
 		all[i] = &latchkeyv1.Expiry{LockKey: e.LockKey, Holder: e.Holder, Revision: e.Revision, AgeMs: time.Since(r.at).Milliseconds()}
 	}
-	return all
+	return &latchkeyv1.ListExpiriesResponse{Expiries: all, CompleteMs: time.Since(l.completeSince).Milliseconds()}
 }

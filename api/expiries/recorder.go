@@ -95,8 +95,11 @@ func (r *Recorder) round(ctx context.Context, keys []expiredKey) {
 			}
 			k.at = now.Add(-max(age, now.Sub(k.at)))
 		}
-		if err := r.examine(ctx, k, queues); err != nil && k.leading {
-			r.unexamined++
+		if err := r.examine(ctx, k, queues); err != nil {
+			r.Log.lost(k.at)
+			if k.leading {
+				r.unexamined++
+			}
 		}
 	}
 }

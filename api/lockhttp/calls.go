@@ -100,9 +100,9 @@ func (h *Handler) closeSession(ctx context.Context, r *sessionIDJSON) (int, any,
 }
 
 func (h *Handler) get(_ http.ResponseWriter, r *http.Request, name string) (int, any, error) {
-	details, err := strconv.ParseBool(cmp.Or(r.URL.Query().Get("details"), "false"))
+	details, err := flagOf(r.URL.Query(), "details")
 	if err != nil {
-		return 0, nil, &lock.FieldError{Field: "details", Reason: "must be true or false"}
+		return 0, nil, err
 	}
 	l, err := h.calls.Get(r.Context(), &latchkeyv1.GetRequest{LockKey: name, Details: details})
 	if err != nil {
@@ -118,6 +118,9 @@ func (h *Handler) list(_ http.ResponseWriter, r *http.Request, _ string) (int, a
 		return 0, nil, err
 	}
 	m := &latchkeyv1.ListRequest{Prefix: query.Get("prefix"), Limit: limit, Cursor: query.Get("cursor"), Holder: query.Get("holder")}
+	if m.Values, err = flagOf(query, "values"); err != nil {
+		return 0, nil, err
+	}
 	switch query.Get("sort") {
 	case "":
 	case "waiters":
@@ -147,11 +150,22 @@ func (h *Handler) expiries(_ http.ResponseWriter, r *http.Request, _ string) (in
 	if err != nil {
 		return 0, nil, err
 	}
-	response := expiriesJSON{Expiries: make([]lockjson.Expiry, len(resp.GetExpiries())), More: resp.GetMore(), SilentNodes: resp.GetSilentNodes()}
+	response := expiriesJSON{
+		Expiries: make([]lockjson.Expiry, len(resp.GetExpiries())), More: resp.GetMore(), SilentNodes: resp.GetSilentNodes(), CompleteMS: resp.GetCompleteMs(),
+	}
 	for i, e := range resp.GetExpiries() {
 		response.Expiries[i] = lockjson.ExpiryOf(e)
 	}
 	return http.StatusOK, response, nil
+}
+
+// flagOf returns a boolean parameter, which is false by default.
+func flagOf(query url.Values, name string) (bool, error) {
+	set, err := strconv.ParseBool(cmp.Or(query.Get(name), "false"))
+	if err != nil {
+		return false, &lock.FieldError{Field: name, Reason: "must be true or false"}
+	}
+	return set, nil
 }
 
 // limitOf returns the limit of a list, or 0 if the query has none.

@@ -64,7 +64,7 @@ func New(calls latchkeyv1.LocksClient, failed func(context.Context, http.Header)
 		posted("sessions", sessionJSON{}, h.openSession),
 		posted("sessions/renew", sessionJSON{}, h.renewSession),
 		posted("sessions/close", closedJSON{}, h.closeSession),
-		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder"}, Response: listJSON{}, serve: h.list},
+		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values"}, Response: listJSON{}, serve: h.list},
 		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit"}, Response: expiriesJSON{}, serve: h.expiries},
 		{Method: http.MethodGet, Path: watchPath, query: []string{"from"}, Response: lockjson.Event{}, serve: h.watch},
 		{Method: http.MethodGet, Path: lockPath, query: []string{"details"}, Response: lockjson.Lock{}, serve: h.get},

@@ -122,6 +122,7 @@ type expiriesJSON struct {
 	Expiries    []lockjson.Expiry `json:"expiries"`
 	More        bool              `json:"more"`
 	SilentNodes int32             `json:"silent_nodes"`
+	CompleteMS  int64             `json:"complete_ms"`
 }
 
 type openSessionJSON struct {

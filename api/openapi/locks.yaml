@@ -90,6 +90,7 @@ paths:
         - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
         - {name: holder, in: query, schema: {type: string}, description: Text in the client ID, name or metadata of a holder.}
+        - {name: values, in: query, schema: {type: boolean, default: false}, description: "Adds the start of each leader's value."}
       responses:
         '200':
           description: A page.
@@ -433,7 +434,7 @@ components:
         metadata: {type: string}
         key: {type: string}
         holder_name: {type: string}
-        value: {type: string, description: "The start of an election candidate's value. Only with details."}
+        value: {type: string, description: "The start of an election candidate's value. Only with details or values."}
         held_ms: {type: integer, format: int64, description: 'How long a holder has had the lock. Only with details, and if the node knows.'}
     Expiries:
       type: object
@@ -441,6 +442,7 @@ components:
         expiries: {type: array, items: {$ref: '#/components/schemas/Expiry'}}
         more: {type: boolean, description: Older expiries were left out.}
         silent_nodes: {type: integer, format: int32, description: 'The nodes that did not respond, whose expiries may be missing.'}
+        complete_ms: {type: integer, format: int64, description: 'Older expiries may be missing, because a node has restarted or run out of room.'}
     Expiry:
       type: object
       description: A holder as of its expiry. The fields from client_id on are those of a Place.

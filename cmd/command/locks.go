@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -86,7 +87,10 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 	}
 	var locks []*latchkeyv1.LockSummary
 	for first := true; ; {
-		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize})
+		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, Values: true})
+		if errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) {
+			return fmt.Errorf("%w; pass a prefix that you may read, as in latchkey locks ls jobs/", withoutCode(err))
+		}
 		if err != nil {
 			return err
 		}
@@ -138,8 +142,21 @@ func (in *inspector) show(ctx context.Context, args []string) error {
 	l, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0], Details: true}, anySize)
 	})
-	if err == nil {
-		in.out.lock(l)
+	if err != nil {
+		return err
+	}
+	in.out.lock(l)
+	if len(l.GetHolders()) == 0 {
+		return in.remark("The lock has no holder. To see whether it has expired, run latchkey locks expired.")
+	}
+	return nil
+}
+
+// remark explains a table on standard error, after it.
+func (in *inspector) remark(format string, args ...any) error {
+	err := in.out.flush()
+	if err == nil && !in.json {
+		_, _ = fmt.Fprintf(in.notes, format+"\n", args...) // the result is complete without it
 	}
 	return err
 }

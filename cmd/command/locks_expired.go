@@ -50,7 +50,8 @@ func (in *inspector) expired(ctx context.Context, args []string) error {
 	if n := resp.GetSilentNodes(); n > 0 {
 		_, _ = fmt.Fprintf(in.notes, "The list may be incomplete, because %d of the nodes did not respond.\n", n)
 	}
-	return nil
+	complete := (time.Duration(resp.GetCompleteMs()) * time.Millisecond).Truncate(time.Second)
+	return in.remark("This covers the last %v, for the locks that you may read. For older expiries, also search the nodes' logs.", complete)
 }
 
 func (p *printer) expiry(e *latchkeyv1.Expiry) {

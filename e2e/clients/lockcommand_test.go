@@ -238,6 +238,7 @@ func TestLocksNamesAnExpiredHolderAndALeader(t *testing.T) {
 	defer candidate.Close()
 	must(candidate.Wait(t.Context()))
 	inBackground(t, latchkey(t, p, "locks", "show", "leader")).wantExit(t, 0, "10.0.0.1:80")
+	inBackground(t, latchkey(t, p, "locks", "ls", "lead")).wantExit(t, 0, "10.0.0.1:80")
 
 	row := regexp.MustCompile(`s ago +jobs/a +` + regexp.QuoteMeta(name) + ` +\d+ +\d+s +order 17\n`)
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {

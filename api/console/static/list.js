@@ -43,7 +43,7 @@ const permissions = new Poller({
  */
 function load(signal) {
   const { prefix, holder, sort } = currentRoute();
-  return listLocks({ prefix, holder, sort: sort === "name" ? "" : sort, limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
+  return listLocks({ prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
 }
 
 /** @param {Result<Page>} result */

@@ -1525,7 +1525,9 @@ type ListRequest struct {
 	// by_waiters sorts by the number of waiters, highest first, instead of by name.
 	ByWaiters bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
 	// holder selects the locks that have a holder whose client ID, name or metadata contains this text.
-	Holder        string `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
+	Holder string `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
+	// values adds the first 256 bytes of each leader's value, as far as a second of further reads allows.
+	Values        bool `protobuf:"varint,6,opt,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1593,6 +1595,13 @@ func (x *ListRequest) GetHolder() string {
 		return x.Holder
 	}
 	return ""
+}
+
+func (x *ListRequest) GetValues() bool {
+	if x != nil {
+		return x.Values
+	}
+	return false
 }
 
 type ListResponse struct {
@@ -1801,7 +1810,10 @@ type ListExpiriesResponse struct {
 	// more is set if older expiries were left out.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	// silent_nodes counts the nodes that did not respond, whose expiries may be missing.
-	SilentNodes   int32 `protobuf:"varint,3,opt,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	SilentNodes int32 `protobuf:"varint,3,opt,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	// Expiries that are older than complete_ms may be missing, because a node has restarted or run out
+	// of room.
+	CompleteMs    int64 `protobuf:"varint,4,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1853,6 +1865,13 @@ func (x *ListExpiriesResponse) GetMore() bool {
 func (x *ListExpiriesResponse) GetSilentNodes() int32 {
 	if x != nil {
 		return x.SilentNodes
+	}
+	return 0
+}
+
+func (x *ListExpiriesResponse) GetCompleteMs() int64 {
+	if x != nil {
+		return x.CompleteMs
 	}
 	return 0
 }
@@ -2575,14 +2594,15 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
 	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12#\n" +
 	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\"\x8a\x01\n" +
+	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\"\xa2\x01\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1d\n" +
 	"\n" +
 	"by_waiters\x18\x04 \x01(\bR\tbyWaiters\x12\x16\n" +
-	"\x06holder\x18\x05 \x01(\tR\x06holder\"r\n" +
+	"\x06holder\x18\x05 \x01(\tR\x06holder\x12\x16\n" +
+	"\x06values\x18\x06 \x01(\bR\x06values\"r\n" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
@@ -2596,11 +2616,13 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x13ListExpiriesRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x19\n" +
 	"\block_key\x18\x02 \x01(\tR\alockKey\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"~\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\"\x9f\x01\n" +
 	"\x14ListExpiriesResponse\x12/\n" +
 	"\bexpiries\x18\x01 \x03(\v2\x13.latchkey.v1.ExpiryR\bexpiries\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12!\n" +
-	"\fsilent_nodes\x18\x03 \x01(\x05R\vsilentNodes\"\x82\x01\n" +
+	"\fsilent_nodes\x18\x03 \x01(\x05R\vsilentNodes\x12\x1f\n" +
+	"\vcomplete_ms\x18\x04 \x01(\x03R\n" +
+	"completeMs\"\x82\x01\n" +
 	"\x06Expiry\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12*\n" +
 	"\x06holder\x18\x02 \x01(\v2\x12.latchkey.v1.PlaceR\x06holder\x12\x1a\n" +
