@@ -63,7 +63,7 @@ func (s *locksService) entryMessages(standings []lock.Standing) []*latchkeyv1.Pl
 
 func (s *locksService) entryMessage(p *lock.EntryRef, e *lock.Entry) *latchkeyv1.Place {
 	return &latchkeyv1.Place{
-		ClientId: e.Client, HolderName: e.HolderName, FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
+		ClientId: e.Client, HolderName: string(e.HolderName), FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
 		Permits: int32(e.Permits), Of: int32(e.Of), Holds: int32(len(e.Calls)),
 		SinceEpochMs: int64(e.Asked), Metadata: e.Metadata, Key: []byte(p.Key),
 		WaitedMs: s.locks.Age(e.Asked).Milliseconds(),

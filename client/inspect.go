@@ -43,7 +43,7 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Holder, error) {
 		}
 		e := queue.EntryOf(kv)
 		holders = append(holders, Holder{
-			Key: string(kv.Key), Token: fence.Token(kv.CreateRevision), Name: e.HolderName,
+			Key: string(kv.Key), Token: fence.Token(kv.CreateRevision), Name: string(e.HolderName),
 			Client: e.Client, Metadata: e.Metadata, Shared: e.Mode == queue.Shared, Permits: e.Permits, Of: e.Of,
 		})
 	}

@@ -26,7 +26,7 @@ type line struct {
 // value returns the value of a queue entry with these options.
 func (o *options) value() string {
 	e := queue.Entry{
-		Client: o.client, HolderName: holderName(), Mode: queue.Exclusive, Permits: o.permits, Of: o.of, Metadata: o.metadata,
+		Client: o.client, HolderName: queue.Label(holderName()), Mode: queue.Exclusive, Permits: o.permits, Of: o.of, Metadata: o.metadata,
 		Asked: queue.Epoch(time.Now().UnixMilli()),
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -263,7 +264,7 @@ func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcm
 func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	r := t.r
 	e := &Standing{EntryRef: EntryRef{Key: t.key, Lease: r.Session}, Entry: *r.kind()}
-	e.Client, e.HolderName, e.Metadata, e.Asked = r.Client, r.HolderName, r.Metadata, epoch(t.s.now())
+	e.Client, e.HolderName, e.Metadata, e.Asked = r.Client, queue.Label(r.HolderName), r.Metadata, epoch(t.s.now())
 	e.Own, e.TTL, e.Delay = r.Session == 0, t.ttl, seconds(r.Delay)
 	e.Calls = withAttempt(nil, t.request, t.id)
 	var c *lockcmd.Command

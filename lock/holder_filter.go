@@ -37,6 +37,6 @@ func (f *holderFilter) matches(kvs []*mvccpb.KeyValue) bool {
 		return bytes.Contains(kv.Value, f.plain) || bytes.Contains(kv.Value, []byte(`\u`))
 	}
 	return slices.ContainsFunc(kvs, mayContain) && slices.ContainsFunc(standings(kvs).Holders(), func(holder Standing) bool {
-		return strings.Contains(holder.Client, f.text) || strings.Contains(holder.HolderName, f.text) || strings.Contains(holder.Metadata, f.text)
+		return strings.Contains(holder.Client, f.text) || strings.Contains(string(holder.HolderName), f.text) || strings.Contains(holder.Metadata, f.text)
 	})
 }

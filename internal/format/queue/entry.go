@@ -25,12 +25,15 @@ const (
 
 // Entry is a queue entry's description, stored in its key's value so that every node can read it.
 // Its mode and permits never change while the key exists.
+//
+// Invariant: a new field must tolerate any JSON value. Replicas decode entries when they apply a command, and
+// anyone can write one, so a value that only newer versions reject would make replicas diverge.
 type Entry struct {
 	// Client is the name that the client gave. It is empty if the client gave none, or uses etcd's
 	// API.
 	Client string `json:"client,omitempty"`
 	// HolderName describes the client to operators, and has no effect on locking.
-	HolderName string `json:"name,omitempty"`
+	HolderName Label `json:"name,omitempty"`
 	// Mode is Exclusive or Shared. For a semaphore, Permits is the number of requested permits and Of
 	// the capacity. Both are 0 otherwise.
 	Mode    Mode `json:"mode,omitempty"`
@@ -81,6 +84,15 @@ type Minimum struct {
 func (m *Minimum) UnmarshalJSON(text []byte) error {
 	type plain Minimum
 	_ = json.Unmarshal(text, (*plain)(m))
+	return nil
+}
+
+// Label is a text that is only displayed.
+type Label string
+
+// UnmarshalJSON ignores malformed input, for the same reason as that of Minimum.
+func (l *Label) UnmarshalJSON(text []byte) error {
+	_ = json.Unmarshal(text, (*string)(l))
 	return nil
 }
 

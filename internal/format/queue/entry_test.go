@@ -2,6 +2,8 @@ package queue
 
 import (
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -28,10 +30,18 @@ func TestEntryKeepsItsBytes(t *testing.T) {
 }
 
 // A replica of an older version ignores the field, and must decide a try-lock in the same way.
-func TestMalformedMinimumKeepsTheMode(t *testing.T) {
-	for _, minimum := range []string{`1`, `"a"`, `[]`, `{"lease":"a"}`} {
-		if e := EntryOf(&mvccpb.KeyValue{Value: []byte(ValuePrefix + `{"mode":"shared","minimum":` + minimum + `}`)}); e.Mode != Shared {
-			t.Errorf("with %s, the mode is %s", minimum, e.Mode)
+// Every version must read the same mode from a value, so only the fields of the first lock format may reject one.
+func TestMalformedNewFieldsKeepTheMode(t *testing.T) {
+	original := strings.Fields("client mode permits of calls released own ttl guard delay guards reason asked metadata")
+	for field := range reflect.TypeFor[Entry]().Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if slices.Contains(original, name) {
+			continue
+		}
+		for _, value := range []string{`1`, `"a"`, `[]`, `{"lease":"a"}`} {
+			if e := EntryOf(&mvccpb.KeyValue{Value: []byte(ValuePrefix + `{"mode":"shared","` + name + `":` + value + `}`)}); e.Mode != Shared {
+				t.Errorf("with %s as %s, the mode is %s", value, name, e.Mode)
+			}
 		}
 	}
 }
