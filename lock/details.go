@@ -18,10 +18,8 @@ import (
 
 // The methods in this file read the store's history, and check no permissions.
 
-// maxPastQueue is the longest queue that is read from the history.
-const maxPastQueue = 100_000
-
-var errLongQueue = errors.New("the queue is too long to examine")
+// maxDated is how many of a lock's holders get the time of their grant. Each costs several reads of the whole queue.
+const maxDated = 8
 
 // Timeline estimates when revisions happened.
 type Timeline interface {
@@ -50,7 +48,7 @@ func (s *Service) Details(ctx context.Context, q *Queue, e *Standing, timeline T
 		return time.Time{}
 	}
 	d := Details{Value: s.Value(ctx, e, q.Revision, MaxMetadata), Requested: timeOf(e.Token)}
-	if e.Holds {
+	if e.Holds && e.Position < maxDated {
 		if rev, err := s.grantRevision(ctx, q, e.EntryRef, timeline); err == nil {
 			d.Granted = timeOf(rev)
 		}
@@ -117,13 +115,10 @@ func (s *Service) heldAt(ctx context.Context, name string, ref EntryRef, rev int
 func (s *Service) QueueAt(ctx context.Context, name string, rev int64) (*Queue, error) {
 	prefix := prefixOf([]byte(name))
 	r := under(prefix)
-	r.Revision, r.Limit = rev, maxPastQueue
+	r.Revision = rev
 	resp, err := s.readPast(ctx, router.Query{Range: r, Filter: router.Queue})
 	if err != nil {
 		return nil, err
-	}
-	if resp.Count > maxPastQueue {
-		return nil, errLongQueue
 	}
 	q := standings(entries(prefix, resp.Kvs))
 	q.Name, q.Revision = name, rev

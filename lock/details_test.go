@@ -94,6 +94,15 @@ func TestDetailsOfALeader(t *testing.T) {
 	})
 }
 
+func TestOnlyTheFirstHoldersAreDated(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.takeShared(maxDated+1, 0)
+		if last, next := e.details(maxDated-1, new(dates)), e.details(maxDated, new(dates)); last.Granted.IsZero() || !next.Granted.IsZero() {
+			t.Errorf("got %+v and %+v", last, next)
+		}
+	})
+}
+
 func TestHolderNameIsBounded(t *testing.T) {
 	run(t, whole, func(e *env) {
 		_, err := e.Acquire(e.ctx(), &Request{Name: "l", TTL: time.Hour, HolderName: strings.Repeat("n", MaxClient+1)})
@@ -103,10 +112,10 @@ func TestHolderNameIsBounded(t *testing.T) {
 
 func TestMayBeEntry(t *testing.T) {
 	for key, want := range map[string]bool{
-		"a/1f": true, "a/b/-1f": true, clientKey("a/", "client"): true,
+		"a/1f": true, "a/b/1f": true, "a/20": false, clientKey("a/", "client"): true,
 		"1f": false, "/1f": false, "a/": false, "a/name": false, "a/1f-2e": false,
 	} {
-		if got := MayBeEntry([]byte(key)); got != want {
+		if got := MayBeEntry([]byte(key), 0x1f); got != want {
 			t.Errorf("%q: got %t, want %t", key, got, want)
 		}
 	}

@@ -334,7 +334,7 @@ func (*commandCount) LeaseGranted(int64)                               {}
 func (*commandCount) LeasesEnded(int, int)                             {}
 func (*commandCount) LeaseRenewed()                                    {}
 func (*commandCount) LeaseExpired(int64, bool)                         {}
-func (*commandCount) KeyExpired([]byte, int64, bool)                   {}
+func (*commandCount) KeyExpired(int64, []byte, int64, bool)            {}
 func (*commandCount) KeyDetached(int64, []byte, int64)                 {}
 func (*commandCount) PhysicallyCompacted(time.Duration, time.Duration) {}
 

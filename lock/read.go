@@ -24,11 +24,16 @@ func clientKey(prefix, client string) string {
 	return prefix + strconv.FormatUint(binary.BigEndian.Uint64(sum[:8])>>1, 16)
 }
 
-// MayBeEntry reports whether a key is named like the queue entries of the lock API and of etcd's recipes.
-func MayBeEntry(key []byte) bool {
+// minHashDigits is the fewest digits that a client's hash or a drawn lease ID has, except in two cases per million.
+const minHashDigits = 12
+
+// MayBeEntry reports whether a key on a lease is named like a queue entry: after that lease, after its client, or after
+// an earlier lease.
+func MayBeEntry(key []byte, lease int64) bool {
 	prefix := keys.Directory(key)
-	_, err := strconv.ParseInt(string(key[len(prefix):]), 16, 64)
-	return len(prefix) > len("/") && err == nil
+	name := string(key[len(prefix):])
+	id, err := strconv.ParseInt(name, 16, 64)
+	return len(prefix) > len("/") && err == nil && (id == lease || len(name) >= minHashDigits)
 }
 
 // under returns a request for all keys with a prefix.

@@ -10,7 +10,7 @@ func (r *dataRun) observeExpiry(id int64) {
 func (r *dataRun) observeExpiredKeys(id, rev int64) {
 	leading := r.d.replica.Serving() != 0
 	r.d.leases.Every(id, func(key []byte) bool {
-		r.d.observer.KeyExpired(key, rev, leading)
+		r.d.observer.KeyExpired(id, key, rev, leading)
 		return true
 	})
 }

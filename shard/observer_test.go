@@ -23,7 +23,7 @@ func (*tally) LeaseExpired(int64, bool) {}
 
 func (*tally) KeyDetached(int64, []byte, int64) {}
 
-func (*tally) KeyExpired([]byte, int64, bool) {}
+func (*tally) KeyExpired(int64, []byte, int64, bool) {}
 
 func (o *tally) count(name string, n int) {
 	o.mu.Lock()

@@ -17,11 +17,13 @@ import (
 	"github.com/latchkey-db/latchkey/lock"
 )
 
-// node is a log with its recorder, over a history in which no queue changes.
+// node is a log with its recorder, over a history of queues.
 type node struct {
 	*Log
 
-	queues     map[string]*lock.Queue
+	queues map[string]*lock.Queue
+	// gone has the revisions at which keys were deleted.
+	gone       map[string]int64
 	queueReads int
 	metadata   string
 	// Revisions up to replayed have an unknown age.
@@ -32,7 +34,7 @@ type node struct {
 
 func start(t *testing.T) *node {
 	t.Helper()
-	n := &node{Log: New(), queues: make(map[string]*lock.Queue)}
+	n := &node{Log: New(), queues: make(map[string]*lock.Queue), gone: make(map[string]int64)}
 	recorder := &Recorder{Log: n.Log, History: n, Timeline: n, Describe: n.describe, Logger: slog.New(slog.NewTextHandler(&n.lines, nil))}
 	n.stop = lifetime.Start(recorder.Run).Stop
 	t.Cleanup(n.stop)
@@ -43,24 +45,49 @@ func start(t *testing.T) *node {
 func (n *node) queue(name string, entries int) (keys []string) {
 	q := &lock.Queue{Name: name}
 	for i := range entries {
-		ref := lock.EntryRef{Key: fmt.Sprintf("%s/%x", name, i), Token: int64(i + 1)}
-		q.Entries, keys = append(q.Entries, lock.Standing{EntryRef: ref, Holds: i == 0}), append(keys, ref.Key)
+		ref := lock.EntryRef{Key: fmt.Sprintf("%s/%016x", name, i), Token: int64(i + 1)}
+		q.Entries, keys = append(q.Entries, lock.Standing{EntryRef: ref}), append(keys, ref.Key)
 	}
 	n.queues[name] = q
 	return keys
 }
 
-func (n *node) EntryAt(_ context.Context, key string, _ int64) (string, lock.EntryRef, error) {
-	name, _, _ := strings.Cut(key, "/")
-	if q := n.queues[name]; q != nil {
-		return name, q.Entries[slices.IndexFunc(q.Entries, func(e lock.Standing) bool { return e.Key == key })].EntryRef, nil
-	}
-	return "", lock.EntryRef{}, errors.New("compacted")
+func (n *node) expire(key string, rev int64, leading bool) {
+	n.mu.Lock()
+	n.gone[key] = rev
+	n.mu.Unlock()
+	n.KeyExpired(7, []byte(key), rev, leading)
 }
 
-func (n *node) QueueAt(_ context.Context, name string, _ int64) (*lock.Queue, error) {
+// at returns a queue at a revision, or nil.
+func (n *node) at(name string, rev int64) *lock.Queue {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.queues[name] == nil {
+		return nil
+	}
+	entries := slices.DeleteFunc(slices.Clone(n.queues[name].Entries), func(e lock.Standing) bool { return n.gone[e.Key] != 0 && n.gone[e.Key] <= rev })
+	if len(entries) > 0 {
+		entries[0].Holds = true
+	}
+	return &lock.Queue{Name: name, Entries: entries}
+}
+
+func (n *node) EntryAt(_ context.Context, key string, rev int64) (string, lock.EntryRef, error) {
+	name, _, _ := strings.Cut(key, "/")
+	q := n.at(name, rev)
+	if q == nil {
+		return "", lock.EntryRef{}, errors.New("compacted")
+	}
+	if i := slices.IndexFunc(q.Entries, func(e lock.Standing) bool { return e.Key == key }); i >= 0 {
+		return name, q.Entries[i].EntryRef, nil
+	}
+	return "", lock.EntryRef{}, nil
+}
+
+func (n *node) QueueAt(_ context.Context, name string, rev int64) (*lock.Queue, error) {
 	n.queueReads++
-	return n.queues[name], nil
+	return n.at(name, rev), nil
 }
 
 func (n *node) Age(rev int64, _ time.Time) (time.Duration, bool) { return 0, rev > n.replayed }
@@ -89,13 +116,26 @@ func TestCrashedFleetCostsFewReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t)
 		for i, key := range n.queue("a", 4*roundKeys) {
-			n.KeyExpired([]byte(key), int64(10_000+i), true)
+			n.expire(key, int64(10_000+i), true)
 		}
 		log := n.finish()
-		if got := names(n.recent().GetExpiries()); !slices.Equal(got, []string{"a"}) || n.queueReads > 5 {
+		if got := names(n.recent().GetExpiries()); !slices.Equal(got, []string{"a"}) || n.queueReads != 1 {
 			t.Errorf("recorded %v after %d reads of the queue", got, n.queueReads)
 		}
 		if !strings.Contains(log, "lock=a holder=web:7 token=1 held=1.5s") || strings.Count(log, "\n") != 1 || strings.Contains(log, "secret") {
+			t.Errorf("the log is:\n%s", log)
+		}
+	})
+}
+
+func TestWaiterThatGetsTheLockJustBeforeItsExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		keys := n.queue("a", 3)
+		n.gone[keys[0]] = 11 // a release
+		n.expire(keys[1], 10, true)
+		n.expire(keys[2], 12, true)
+		if log := n.finish(); !strings.Contains(log, "token=3") || strings.Count(log, "\n") != 1 {
 			t.Errorf("the log is:\n%s", log)
 		}
 	})
@@ -106,8 +146,8 @@ func TestFollowersRecordSilentlyAndSkipTheirReplay(t *testing.T) {
 		n := start(t)
 		n.replayed = 10
 		old, fresh := n.queue("old", 1), n.queue("fresh", 1)
-		n.KeyExpired([]byte(old[0]), 10, false)
-		n.KeyExpired([]byte(fresh[0]), 11, false)
+		n.expire(old[0], 10, false)
+		n.expire(fresh[0], 11, false)
 		log := n.finish()
 		all := n.recent().GetExpiries()
 		if !slices.Equal(names(all), []string{"fresh"}) || log != "" {
@@ -127,8 +167,8 @@ func TestMassExpiryIsBoundedAndCounted(t *testing.T) {
 		for i := range locks {
 			keys = append(keys, n.queue(fmt.Sprint("l", i), 1)...)
 		}
-		for i, key := range append(keys, "unreadable/1", "no/entry") {
-			n.KeyExpired([]byte(key), int64(i+2), true)
+		for i, key := range append(keys, "unreadable/0000000000000001", "no/entry", "no/1") {
+			n.expire(key, int64(i+2), true)
 		}
 		named, counted := 0, 0
 		for line := range strings.Lines(n.finish()) {
@@ -156,7 +196,7 @@ func TestRecordsAreBoundedByBytes(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		for i, key := range keys {
-			n.KeyExpired([]byte(key), int64(i+2), false)
+			n.expire(key, int64(i+2), false)
 		}
 		n.finish()
 		kept := names(n.recent().GetExpiries())
@@ -192,8 +232,8 @@ func TestCollectMergesReplicas(t *testing.T) {
 		own, other := start(t), start(t)
 		for n, name := range map[*node]string{own: "own", other: "other"} {
 			shared, alone := n.queue("shared", 1), n.queue(name, 1)
-			n.KeyExpired([]byte(shared[0]), 4, false)
-			n.KeyExpired([]byte(alone[0]), int64(len(name)), false)
+			n.expire(shared[0], 4, false)
+			n.expire(alone[0], int64(len(name)), false)
 			n.finish()
 		}
 		resp := own.Collect(t.Context(), cluster{other, nil})

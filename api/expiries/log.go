@@ -59,8 +59,8 @@ type record struct {
 func New() *Log { return &Log{wake: make(chan struct{}, 1), completeSince: time.Now()} }
 
 // KeyExpired is the method of shard.KeyObserver.
-func (l *Log) KeyExpired(key []byte, rev int64, leading bool) {
-	if !lock.MayBeEntry(key) {
+func (l *Log) KeyExpired(lease int64, key []byte, rev int64, leading bool) {
+	if !lock.MayBeEntry(key, lease) {
 		return
 	}
 	l.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"maps"
 	"strings"
 	"time"
 
@@ -22,8 +23,8 @@ const (
 	roundTimeout = 5 * time.Second
 	// commitPause precedes a round, so that the replica has committed the expiries.
 	commitPause = 50 * time.Millisecond
-	// After a round, the recorder pauses pauseFactor times as long, up to maxPause. A mass expiry thus leaves the CPU to clients.
-	pauseFactor, maxPause = 4, 5 * time.Second
+	// After a round, the recorder pauses pauseFactor times as long. A mass expiry thus leaves the CPU to clients.
+	pauseFactor = 4
 	// The keys of one lock that expire within sameCrash are checked against one read of its queue.
 	sameCrash = time.Second
 	// The log gets linesPerSecond lines, after a burst of lineBurst.
@@ -48,6 +49,8 @@ type Recorder struct {
 	Logger   *slog.Logger
 
 	lines *rate.Limiter
+	// queues has those of the locks whose keys have just expired.
+	queues map[string]*pastQueue
 	// omitted counts the expiries, and unexamined the keys, that have got no line since the last summary.
 	omitted, unexamined int
 }
@@ -57,11 +60,13 @@ type pastQueue struct {
 	*lock.Queue
 
 	at time.Time
+	// holderExpired is set after the expiry of one of its holders.
+	holderExpired bool
 }
 
 // Run records expiries until ctx ends.
 func (r *Recorder) Run(ctx context.Context) {
-	r.lines = rate.NewLimiter(linesPerSecond, lineBurst)
+	r.lines, r.queues = rate.NewLimiter(linesPerSecond, lineBurst), make(map[string]*pastQueue)
 	summaries := time.NewTicker(summaryInterval)
 	defer summaries.Stop()
 	for {
@@ -70,13 +75,14 @@ func (r *Recorder) Run(ctx context.Context) {
 			return
 		case <-summaries.C:
 			r.summarize(ctx)
+			r.forgetQueues(time.Now().Add(-summaryInterval))
 		case <-r.Log.wake:
+			timing.Sleep(ctx, commitPause)
 			keys, skipped := r.Log.take(roundKeys)
 			r.unexamined += skipped
-			timing.Sleep(ctx, commitPause)
 			began := time.Now()
 			r.round(ctx, keys)
-			timing.Sleep(ctx, min(pauseFactor*time.Since(began), maxPause))
+			timing.Sleep(ctx, pauseFactor*time.Since(began))
 		}
 	}
 }
@@ -84,7 +90,9 @@ func (r *Recorder) Run(ctx context.Context) {
 func (r *Recorder) round(ctx context.Context, keys []expiredKey) {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
-	queues := make(map[string]pastQueue)
+	if len(keys) > 0 {
+		r.forgetQueues(keys[0].at.Add(-sameCrash))
+	}
 	for _, k := range keys {
 		if !k.leading {
 			// A follower may be replaying its log or catching up.
@@ -95,7 +103,7 @@ func (r *Recorder) round(ctx context.Context, keys []expiredKey) {
 			}
 			k.at = now.Add(-max(age, now.Sub(k.at)))
 		}
-		if err := r.examine(ctx, k, queues); err != nil {
+		if err := r.examine(ctx, k); err != nil {
 			r.Log.lost(k.at)
 			if k.leading {
 				r.unexamined++
@@ -104,25 +112,49 @@ func (r *Recorder) round(ctx context.Context, keys []expiredKey) {
 	}
 }
 
-// examine records an expired key if it held a lock. Sharing queues saves a read for each waiter of a crashed fleet. It
-// also omits the waiters that reach the head of the queue only for an instant.
-func (r *Recorder) examine(ctx context.Context, k expiredKey, queues map[string]pastQueue) error {
+func (r *Recorder) forgetQueues(before time.Time) {
+	maps.DeleteFunc(r.queues, func(_ string, q *pastQueue) bool { return q.at.Before(before) })
+}
+
+// covers reports whether an earlier read of a queue decides if an expired entry was a holder. That saves a read for each
+// waiter of a crashed fleet, and omits the waiters that reach the head of the queue only for an instant.
+func (r *Recorder) covers(ctx context.Context, q *pastQueue, k expiredKey, ref lock.EntryRef) bool {
+	if q == nil || k.at.Sub(q.at) > sameCrash {
+		return false
+	}
+	e := q.Entry(ref)
+	if e == nil {
+		return false
+	}
+	if e.Holds || q.holderExpired {
+		return true
+	}
+	// The waiter may have got the lock since, if the holder has released it.
+	first := q.Entries[0].EntryRef
+	_, now, _ := r.History.EntryAt(ctx, first.Key, k.rev-1)
+	return now.Token == first.Token
+}
+
+// examine records an expired key if it held a lock.
+func (r *Recorder) examine(ctx context.Context, k expiredKey) error {
 	name, ref, err := r.History.EntryAt(ctx, k.key, k.rev-1)
 	if name == "" {
 		return err
 	}
-	q, ok := queues[name]
-	if !ok || k.at.Sub(q.at) > sameCrash || q.Entry(ref) == nil {
-		q.at = k.at
-		if q.Queue, err = r.History.QueueAt(ctx, name, k.rev-1); err != nil {
+	q := r.queues[name]
+	if !r.covers(ctx, q, k, ref) {
+		read, err := r.History.QueueAt(ctx, name, k.rev-1)
+		if err != nil {
 			return err
 		}
-		queues[name] = q
+		q = &pastQueue{Queue: read, at: k.at}
+		r.queues[name] = q
 	}
 	holder := q.Entry(ref)
 	if holder == nil || !holder.Holds {
 		return nil
 	}
+	q.holderExpired = true
 	e := &latchkeyv1.Expiry{LockKey: strings.ToValidUTF8(name, "\uFFFD"), Holder: r.Describe(ctx, q.Queue, holder, k.at), Revision: k.rev}
 	r.Log.add(record{expiry: e, at: k.at, size: proto.Size(e)})
 	if k.leading {

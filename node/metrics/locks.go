@@ -20,8 +20,8 @@ func (m *Metrics) LeaseExpired(id int64, shared bool) { m.Locks.LeaseExpired(id,
 func (m *Metrics) KeyDetached(id int64, key []byte, rev int64) { m.Locks.KeyDetached(id, key, rev) }
 
 // KeyExpired passes a key that an expiry deletes to the log of expiries.
-func (m *Metrics) KeyExpired(key []byte, rev int64, leading bool) {
-	m.Expiries.KeyExpired(key, rev, leading)
+func (m *Metrics) KeyExpired(id int64, key []byte, rev int64, leading bool) {
+	m.Expiries.KeyExpired(id, key, rev, leading)
 }
 
 // ShareLocks passes holds and expiries to other nodes while nodes may lack replicas, until ctx ends.

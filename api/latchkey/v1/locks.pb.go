@@ -866,7 +866,8 @@ type Place struct {
 	// value is the start of a value that etcd's API wrote, such as an election candidate's.
 	Value string `protobuf:"bytes,15,opt,name=value,proto3" json:"value,omitempty"`
 	// held_ms is how long a holder has had the lock, to within a second or 1%. It is absent if the node
-	// does not know, as after a restart or a compaction. waited_ms is then an upper bound.
+	// does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then
+	// an upper bound.
 	HeldMs        *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
