@@ -29,8 +29,7 @@ func TestEntryKeepsItsBytes(t *testing.T) {
 	}
 }
 
-// A replica of an older version ignores the field, and must decide a try-lock in the same way.
-// Every version must read the same mode from a value, so only the fields of the first lock format may reject one.
+// A replica of an older version ignores a new field, and must decide a try-lock in the same way.
 func TestMalformedNewFieldsKeepTheMode(t *testing.T) {
 	original := strings.Fields("client mode permits of calls released own ttl guard delay guards reason asked metadata")
 	for field := range reflect.TypeFor[Entry]().Fields() {
