@@ -169,7 +169,7 @@ function lockPath(name) {
 }
 
 /**
- * @param {{prefix: string, limit: string, holder?: string, sort?: string, cursor?: string}} query
+ * @param {{prefix: string, limit: string, holder?: string, sort?: string, values?: string, cursor?: string}} query
  * @param {AbortSignal} signal
  * @returns {Promise<Page>}
  */

@@ -18,6 +18,8 @@ test("the list, the lock and the force-release dialog name the holder", async (t
 
   await page.goto(`${node.url}/ui/#/locks?lock=scheduler`);
   await eventually(clients(page, "holders"), ["web-3"]);
+  await page.goto(`${node.url}/ui/#/locks?prefix=scheduler`);
+  await eventually(rows(page, "Locks", 0, 1), ["scheduler|web-3"]);
 });
 
 test("recent expiries name the lock and its holder, under the user's permissions", async (t) => {
