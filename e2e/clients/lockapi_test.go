@@ -160,7 +160,7 @@ func (e *examples) compare(line, said, got string) {
 }
 
 // vary are the fields whose values are those of a run.
-var vary = []string{"session_id", "request_id", "key", "cursor", "fencing_token", "revision", "waited_ms", "remaining_ms"}
+var vary = []string{"session_id", "request_id", "key", "cursor", "fencing_token", "revision", "waited_ms", "remaining_ms", "complete_ms"}
 
 func (e *examples) same(line, field string, want, is any) {
 	e.Helper()
