@@ -39,7 +39,7 @@ func wantHTTP(t *testing.T, r *running, path string, status int, body string) {
 
 func TestHTTP(t *testing.T) {
 	r := start(t, nil)
-	wantHTTP(t, r, "/version", 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`)
+	wantHTTP(t, r, "/version", 200, `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`)
 	wantHTTP(t, r, "/nothing", 404, "404 page not found\n")
 	wantHTTP(t, r, "/debug/pprof/", 404, "404 page not found\n")
 	for _, path := range []string{"/version", "/health", "/livez", "/readyz", "/livez/serializable_read", "/debug/vars"} {
@@ -68,7 +68,7 @@ func TestHTTP(t *testing.T) {
 	for _, want := range []string{
 		"etcd_server_has_leader 1", "etcd_server_is_leader 1", "etcd_server_is_learner 0",
 		"etcd_server_leader_changes_seen_total 1", fmt.Sprintf("etcd_server_quota_backend_bytes %g", float64(2<<30)),
-		`etcd_server_id{server_id="8e9e05c52164694d"} 1`, `etcd_server_version{server_version="3.7.3"} 1`,
+		`etcd_server_id{server_id="8e9e05c52164694d"} 1`, `etcd_server_version{server_version="3.7.5"} 1`,
 		`etcd_cluster_version{cluster_version="3.7"} 1`, "etcd_server_go_version{", "etcd_mvcc_db_total_size_in_bytes ",
 		"etcd_mvcc_db_total_size_in_use_in_bytes ", "etcd_debugging_mvcc_current_revision 2",
 		"etcd_debugging_mvcc_watch_stream_total 0", "etcd_debugging_mvcc_watcher_total 0",

@@ -17,7 +17,7 @@ import (
 // The versions that the server reports are those of the etcd API that it implements.
 const (
 	// ServerVersion is the etcd release whose behavior the server matches. Clients use it to detect features.
-	ServerVersion = "3.7.3"
+	ServerVersion = "3.7.5"
 	// ClusterVersion is reported as etcd's cluster and storage version. It is unrelated to Latchkey's own cluster version.
 	ClusterVersion = "3.7.0"
 

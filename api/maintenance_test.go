@@ -28,7 +28,7 @@ func TestStatus(t *testing.T) {
 	got, err = r.maintenance.Status(t.Context(), &pb.StatusRequest{})
 	check(t, err)
 	want := &pb.StatusResponse{
-		Header: header(3), Version: "3.7.3", Leader: testMember,
+		Header: header(3), Version: "3.7.5", Leader: testMember,
 		RaftIndex: 12, RaftAppliedIndex: 11, RaftTerm: testTerm,
 		DbSize: r.DBSize(), DbSizeInUse: r.DBSize(), DbSizeQuota: 2 << 30,
 		StorageVersion: "3.7.0", DowngradeInfo: &pb.DowngradeInfo{},

@@ -203,7 +203,7 @@ func ctlMaintenance(t *testing.T, c *ctl) {
 	t.Helper()
 	c.run("is healthy", "endpoint", "health")
 	c.run("true", "endpoint", "health", "--cluster", "-w", "json")
-	c.run(`3\.7\.3`, "endpoint", "status", "-w", "table")
+	c.run(`3\.7\.5`, "endpoint", "status", "-w", "table")
 	c.run(`"leader":[1-9]`, "endpoint", "status", "-w", "json")
 	c.run(`, [0-9]+, [0-9]+`, "endpoint", "hashkv")
 	c.run(`started, (default|n1)`, "member", "list")
@@ -226,7 +226,7 @@ func ctlMaintenance(t *testing.T, c *ctl) {
 		c.refused("bad leader transferee|not found", "move-leader", "1234")
 	}
 	c.refused("member not found", "member", "remove", "1234")
-	c.run("etcdctl version: 3.7.3", "version")
+	c.run("etcdctl version: 3.7.5", "version")
 	c.run("PASS|FAIL", "check", "datascale", "--load=s", "--prefix=check/")
 	c.run("bash completion", "completion", "bash")
 }

@@ -75,7 +75,7 @@ func (g *generator) metadata() metadata.MD {
 	case 0:
 		return metadata.Pairs("hasleader", "true")
 	case 1:
-		return metadata.Pairs("client-api-version", "3.7.3")
+		return metadata.Pairs("client-api-version", "3.7.5")
 	case 2:
 		return metadata.Pairs("client-api-version", "")
 	case 3:

@@ -293,8 +293,8 @@ func TestHelpAndVersion(t *testing.T) {
 	if err := WriteVersion(&b); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(b.String(), "latchkey "+Version+"\netcd API 3.7.3\ngo1.") || !strings.Contains(b.String(), "\ncommit ") ||
-		!strings.HasSuffix(b.String(), "\netcd Version: 3.7.3\n") {
+	if !strings.HasPrefix(b.String(), "latchkey "+Version+"\netcd API 3.7.5\ngo1.") || !strings.Contains(b.String(), "\ncommit ") ||
+		!strings.HasSuffix(b.String(), "\netcd Version: 3.7.5\n") {
 		t.Errorf("version:\n%s", b.String())
 	}
 }
