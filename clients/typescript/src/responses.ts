@@ -61,11 +61,15 @@ function isOwnError(message: string, code: unknown): boolean {
 
 function parse(text: string): Json {
   try {
-    // JSON.parse would round a token above 2^53. The pattern cannot match inside a string, whose quotes are escaped.
-    return asObject(JSON.parse(text.replace(/"fencing_token":\s*(\d+)/g, '"fencing_token":"$1"')));
+    return asObject(JSON.parse(text, keepTokenDigits));
   } catch {
     return {};
   }
+}
+
+/** Revives a fencing token as its source text, because a number would round a token above 2^53. */
+function keepTokenDigits(key: string, value: unknown, context?: { source?: string }): unknown {
+  return key === "fencing_token" && typeof value === "number" ? context?.source : value;
 }
 
 export function needsLogin(error: unknown): error is PermissionDeniedError {
