@@ -46,10 +46,10 @@ func helpText(cmd *cobra.Command, all bool) string {
 	section("Usage", "  "+usage+"\n")
 	section("Commands", commandList(cmd))
 	section("Examples", indented(examplesOf(cmd)))
-	section("Flags", common.FlagUsagesWrapped(helpWidth))
+	section("Flags", flagUsages(common, helpWidth))
 	if all {
 		section("Aliases", indented(cmd.Aliases))
-		section("Connection flags", connecting.FlagUsagesWrapped(helpWidth))
+		section("Connection flags", flagUsages(connecting, helpWidth))
 	}
 	if details != "" {
 		b.WriteString("\n" + details + "\n")
@@ -83,6 +83,20 @@ func classifyFlags(cmd *cobra.Command) (common, rare, connecting *pflag.FlagSet)
 	cmd.LocalFlags().VisitAll(classify)
 	cmd.InheritedFlags().VisitAll(classify)
 	return common, rare, connecting
+}
+
+// flagUsages lists flags in lines of at most width columns, or without wrapping if width is 0. It hides the
+// IsBoolFlag method of their values, because pflag would widen the list with "[=true|false]" after each switch.
+func flagUsages(flags *pflag.FlagSet, width int) string {
+	shown := new(pflag.FlagSet)
+	flags.VisitAll(func(f *pflag.Flag) {
+		plain := *f
+		if f.Value.Type() == "bool" {
+			plain.Value = struct{ pflag.Value }{f.Value}
+		}
+		shown.AddFlag(&plain)
+	})
+	return shown.FlagUsagesWrapped(width)
 }
 
 func commandList(cmd *cobra.Command) string {

@@ -38,7 +38,7 @@ func reference() string {
 	addEtcdctlHabits(&connected)
 	shared := connected.PersistentFlags()
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n### Connection flags\n\n```text\n%s```\n", shared.FlagUsages())
+	fmt.Fprintf(&b, "\n### Connection flags\n\n```text\n%s```\n", flagUsages(shared, 0))
 	for _, c := range newRoot(Streams{}).Commands() {
 		if !c.Hidden && c.Name() != "completion" { // the introduction covers completion
 			fmt.Fprintf(&b, "\n### %s\n\n```text\n%s```\n", c.CommandPath(), strings.Join(referenceEntries(c, shared), "\n"))
@@ -63,7 +63,7 @@ func referenceEntries(c *cobra.Command, shared *pflag.FlagSet) []string {
 	})
 	var entries []string
 	if !c.HasAvailableSubCommands() || own.HasAvailableFlags() {
-		entries = []string{entry + own.FlagUsages()}
+		entries = []string{entry + flagUsages(own, 0)}
 	}
 	for _, sub := range c.Commands() {
 		if !sub.Hidden {
