@@ -82,7 +82,7 @@ func (f *connectionFlags) resolve(environ []string) error {
 	if err := applyEnvironment(f.set, environ); err != nil {
 		return err
 	}
-	// Earlier releases ignored these two variables, so they yield to the settings that those releases used.
+	// As variables, the SRV domain and the token yield to explicit endpoints and to a user.
 	if f.list != nil && !f.set.Changed("discovery-srv") {
 		f.domain = ""
 	}

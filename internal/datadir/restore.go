@@ -18,7 +18,7 @@ import (
 const (
 	restoreDir = "restore"
 	backupFile = "backup"
-	// tablesDir is in restoreDir. Earlier releases ignore it, and remove it with the backup.
+	// tablesDir is in restoreDir, and is removed with the backup.
 	tablesDir = "tables"
 	// unfinishedRestore describes a directory with a backup but no identity.
 	unfinishedRestore = "holds a restore that has not finished; if it was interrupted, empty the directory and restore again"

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// restoredFile holds the time of an automatic restore. Earlier releases ignore it.
+// restoredFile holds the time of an automatic restore.
 const restoredFile = "auto-restored"
 
 // SetAutoRestored durably stores the time of the directory's automatic restore.

@@ -20,8 +20,7 @@ type Voted struct {
 	Witnesses [MaxWitnesses]uint64
 }
 
-// MaxWitnesses bounds the witnesses of a request, and is enough for 33 voters. An oracle of an earlier release reads
-// only the first eight, and falls back to Confirm's round trip if those do not complete a majority.
+// MaxWitnesses bounds the witnesses of a request, and is enough for 33 voters.
 const MaxWitnesses = 16
 
 // Voted returns the newest term in which this replica can have voted. Raft stores a term before it sends a vote in it.

@@ -24,7 +24,7 @@ type admission struct {
 	PeerSecret   string               `json:"peer_secret,omitempty"`
 	JoinSecret   string               `json:"join_secret,omitempty"`
 	TokenChanges datadir.TokenChanges `json:"token_changes,omitzero"`
-	// Keyring has the same for a node with a token, from keyring.Ring.Seal. Release 1.0 derives the secrets instead.
+	// Keyring has the same for a node with a token, from keyring.Ring.Seal.
 	Keyring []byte `json:"keyring,omitempty"`
 	// ChecksAddresses is datadir.Identity's.
 	ChecksAddresses bool `json:"checks_addresses,omitempty"`
