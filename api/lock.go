@@ -92,8 +92,7 @@ func (t etcdLocks) run(ctx context.Context, lost error, call func(context.Contex
 
 // etcdLockError changes the code of an error that clientv3 recognizes to Unknown, as etcd's Lock and Election do.
 func etcdLockError(err error) error {
-	var known rpctypes.EtcdError
-	if errors.As(rpctypes.Error(err), &known) {
+	if known, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok {
 		return apierr.Unknown(known.Error())
 	}
 	return err

@@ -75,8 +75,7 @@ func readKey(options map[string]string, name string) ([]byte, error) {
 	}
 	text, err := bounded.ReadFile(options[name], bounded.Certificates)
 	if err != nil {
-		var path *os.PathError
-		if errors.As(err, &path) {
+		if path, ok := errors.AsType[*os.PathError](err); ok {
 			err = path.Err // the path may be the key itself, passed by mistake
 		}
 		return nil, fmt.Errorf("%w: read the file that %s names: %w", ErrOptions, name, err)

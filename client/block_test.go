@@ -253,8 +253,7 @@ func TestSlowBlockIsLoggedOncePerTTL(t *testing.T) {
 			time.Sleep(3*fakeTTL + time.Second)
 			return nil
 		}), ErrClosed)
-		time.Sleep(2 * fakeTTL)
-		synctest.Wait()
+		synctest.Sleep(2 * fakeTTL)
 		if got := strings.Count(log.String(), "the work has not stopped"); got != 3 {
 			t.Errorf("got %d warnings, want 3:\n%s", got, &log)
 		}

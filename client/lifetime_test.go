@@ -27,14 +27,12 @@ func TestLifetime(t *testing.T) {
 			t.Fatal("over after 9 of 10 s")
 		}
 		l.renewed(8*time.Second, 10*time.Second) // until 17.5
-		time.Sleep(8 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(8 * time.Second)
 		if l.Err() != nil {
 			t.Fatal("over at 17 s, behind a renewal that was sent at 8 s")
 		}
 		l.renewed(6*time.Second, 10*time.Second) // an older one that was answered later
-		time.Sleep(600 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(600 * time.Millisecond)
 		select {
 		case <-l.Context.Done():
 		default:
@@ -134,13 +132,11 @@ func TestLifetimeTimerAndClock(t *testing.T) {
 		c := &testClock{began: time.Now()}
 		l := newLifetime(&suspendCheck{clock: c.now}, c.now(), 10*time.Second)
 		c.stopped.Add(int64(-time.Second)) // the clock has lost a second against the timer
-		time.Sleep(9600 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(9600 * time.Millisecond)
 		if l.Err() != nil {
 			t.Fatal("over a second early by the clock")
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		if l.Err() == nil {
 			t.Fatal("not over")
 		}

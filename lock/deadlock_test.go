@@ -200,8 +200,7 @@ func TestDeadlock(t *testing.T) {
 			time.Sleep(time.Minute)
 			younger := n.on(other, "a", "m")
 			n.wantCycle(younger, "a for m, b for l")
-			var d *DeadlockError
-			if errors.As(younger.err, &d) {
+			if d, ok := errors.AsType[*DeadlockError](younger.err); ok {
 				if age := n.Age(d.Cycle[0].Since); age > within || d.Cycle[0].Token <= d.Cycle[1].Token || n.Age(d.Cycle[1].Since) < time.Minute {
 					t.Errorf("%+v", d.Cycle)
 				}

@@ -443,15 +443,13 @@ func check(t *testing.T, err error) {
 // inQueue waits until who has asked for a lock is in the queue: a place behind others may wait for a moment to
 // be written with something else.
 func inQueue() {
-	time.Sleep(5 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(5 * time.Millisecond)
 }
 
 // pause waits until nothing goes on any more. Watches over several shards ask for promises
 // every few milliseconds.
 func pause() {
-	time.Sleep(50 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(50 * time.Millisecond)
 }
 
 // releaseError returns the error of a release.

@@ -471,7 +471,7 @@ func TestMetricsMove(t *testing.T) {
 		if err := d.do(ctx, n); err != nil {
 			t.Fatalf("%s: %v", d.name, err)
 		}
-		for _, name := range strings.Fields(d.moves) {
+		for name := range strings.FieldsSeq(d.moves) {
 			covered[name] = true
 			// A client has its answer before the call counts as handled.
 			for deadline := time.Now().Add(time.Minute); n.values()[name] == before[name]; time.Sleep(time.Millisecond) {

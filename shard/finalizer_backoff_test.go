@@ -97,8 +97,7 @@ func TestExpiryBacksOffFromAFailingShard(t *testing.T) {
 				time.Sleep(outage)
 
 				s.failures.Store(0)
-				time.Sleep(outage)
-				synctest.Wait()
+				synctest.Sleep(outage)
 				if got, most := s.failures.Load(), tc.workers*int64(outage/limit+1); got == 0 || got > most {
 					t.Errorf("%d calls to the failing shard in %v, want 1 to %d", got, outage, most)
 				}
@@ -109,8 +108,7 @@ func TestExpiryBacksOffFromAFailingShard(t *testing.T) {
 				}
 
 				s.recovered.Store(true)
-				time.Sleep(limit)
-				synctest.Wait()
+				synctest.Sleep(limit)
 				if got := s.ended.Load(); got != tc.leases {
 					t.Errorf("%d leases ended within %v of the recovery, want %d", got, limit, tc.leases)
 				}

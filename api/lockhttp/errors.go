@@ -10,8 +10,7 @@ import (
 
 // writeError sends an error response.
 func (e *Endpoint) writeError(w http.ResponseWriter, err error) {
-	var tooLarge *http.MaxBytesError
-	if errors.As(err, &tooLarge) {
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		WriteError(w, http.StatusRequestEntityTooLarge, apierr.RejectionError{Code: apierr.CodeBodyTooLarge, Text: "latchkey: the body is too large"})
 		return
 	}

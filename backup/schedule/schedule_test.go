@@ -137,8 +137,7 @@ func (m *memory) config(node uint64, keep int) Config {
 
 func runFor(d time.Duration, c Config) *Scheduler {
 	s := Start(c)
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s.Close()
 	return s
 }

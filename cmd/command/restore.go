@@ -148,8 +148,7 @@ func (f *restoreFlags) readToken() error {
 	}
 	content, err := bounded.ReadFile(f.tokenFile, bounded.Settings)
 	if err != nil {
-		var path *os.PathError
-		if errors.As(err, &path) {
+		if path, ok := errors.AsType[*os.PathError](err); ok {
 			err = path.Err // the path may be the token itself, passed by mistake
 		}
 		return fmt.Errorf("read --%s: %w", tokenFileFlag, err)

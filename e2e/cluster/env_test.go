@@ -178,8 +178,7 @@ func (c *cluster) gone(name string, limit time.Duration) {
 
 // unavailable reports whether an error is one that clients meet by trying again.
 func unavailable(err error) bool {
-	var e rpctypes.EtcdError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return e.Code() == codes.Unavailable
 	}
 	return status.Code(err) == codes.Unavailable

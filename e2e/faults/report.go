@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -63,9 +64,7 @@ func (r *Report) Faults() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	faults := make(map[string]int)
-	for kind, n := range r.faults {
-		faults[kind] = n
-	}
+	maps.Copy(faults, r.faults)
 	return faults
 }
 

@@ -175,8 +175,7 @@ func (h *holder) exit() int {
 		continue
 	}
 	err := h.cmd.Wait()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return exit.ExitCode()
 	}
 	return 0

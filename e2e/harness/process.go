@@ -151,8 +151,7 @@ func (p *Process) RunToEnd() (int, string) {
 	select {
 	case err := <-p.waited:
 		p.Cmd = nil
-		var exit *exec.ExitError
-		if errors.As(err, &exit) {
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 			return exit.ExitCode(), p.Log.String()
 		}
 		return 0, p.Log.String()

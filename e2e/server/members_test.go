@@ -38,7 +38,7 @@ func TestJoinWithWhatMemberAddPrints(t *testing.T) {
 		succeed(t, err)
 		second := unstarted(t, "--listen-peer-urls", secondURL, "--peer-auto-tls")
 		second.Wrap = []string{"env"}
-		for _, word := range strings.Fields(string(printed)) {
+		for word := range strings.FieldsSeq(string(printed)) {
 			if strings.HasPrefix(word, "ETCD_") {
 				second.Wrap = append(second.Wrap, strings.ReplaceAll(word, `"`, ""))
 			}

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -62,10 +63,8 @@ func (w *Writes) touches(spans []keys.Span) bool {
 		return true
 	}
 	for _, s := range w.Spans {
-		for _, t := range spans {
-			if s.Overlaps(t) {
-				return true
-			}
+		if slices.ContainsFunc(spans, s.Overlaps) {
+			return true
 		}
 	}
 	return false

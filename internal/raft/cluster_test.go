@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"maps"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -134,9 +135,7 @@ func (r *registerRun) Overflow() iter.Seq2[[]byte, []byte] { return nil }
 func (r *registerRun) Publish() {
 	r.m.mu.Lock()
 	defer r.m.mu.Unlock()
-	for name, v := range r.dirty {
-		r.m.cells[name] = v
-	}
+	maps.Copy(r.m.cells, r.dirty)
 	r.m.trail = append(r.m.trail, r.trail...)
 }
 

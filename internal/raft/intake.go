@@ -175,8 +175,7 @@ func (in *intake) lacksSpace(t *transfer) {
 		defer claim.Release()
 		return claim.Resize(size + size/blockMargin)
 	}
-	var short *diskspace.ShortError
-	if errors.As(check(), &short) {
+	if short, ok := errors.AsType[*diskspace.ShortError](check()); ok {
 		in.needed.Store(short.Required)
 		in.neededFor.Store(t.first.OnDiskIndex)
 		in.limited().Warn("not enough disk space for a Raft snapshot; this replica catches up when space is added",

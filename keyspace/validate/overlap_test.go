@@ -2,6 +2,7 @@ package validate
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -75,10 +76,8 @@ func slowOverlap(branch []*pb.RequestOp) (slowSet, bool) {
 			return w, false
 		}
 		both := append(then.puts, els.puts...)
-		for _, key := range both {
-			if w.holds(key) {
-				return w, false
-			}
+		if slices.ContainsFunc(both, w.holds) {
+			return w, false
 		}
 		w.puts = append(w.puts, both...)
 		w.dels = append(append(w.dels, then.dels...), els.dels...)
@@ -97,10 +96,8 @@ func slowOverlap(branch []*pb.RequestOp) (slowSet, bool) {
 }
 
 func (w *slowSet) holds(key string) bool {
-	for _, p := range w.puts {
-		if p == key {
-			return true
-		}
+	if slices.Contains(w.puts, key) {
+		return true
 	}
 	for _, d := range w.dels {
 		from, end := string(d.GetKey()), string(d.GetRangeEnd())

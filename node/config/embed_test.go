@@ -144,15 +144,15 @@ func fileKeys(t *testing.T) []string {
 	t.Helper()
 	var keys []string
 	c := reflect.TypeFor[embed.Config]()
-	for i := range c.NumField() {
-		key, _, _ := strings.Cut(c.Field(i).Tag.Get("json"), ",")
+	for field := range c.Fields() {
+		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		switch key {
 		case "", "-":
 		case "grpc-additional-server-options": // code, which no file can hold
 		case "socket-options":
-			o := c.Field(i).Type
-			for j := range o.NumField() {
-				inner, _, _ := strings.Cut(o.Field(j).Tag.Get("json"), ",")
+			o := field.Type
+			for field := range o.Fields() {
+				inner, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 				keys = append(keys, key+"."+inner)
 			}
 		default:
@@ -163,7 +163,7 @@ func fileKeys(t *testing.T) []string {
 	keys = append(keys, "listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "initial-advertise-peer-urls",
 		"advertise-client-urls", "cors", "host-whitelist", "feature-gates")
 	for _, side := range []string{"client", "peer"} {
-		for _, key := range strings.Fields(`cert-file key-file client-cert-file client-key-file client-cert-auth trusted-ca-file
+		for key := range strings.FieldsSeq(`cert-file key-file client-cert-file client-key-file client-cert-auth trusted-ca-file
 			auto-tls allowed-cn allowed-hostname skip-client-san-verification`) {
 			keys = append(keys, side+"-transport-security."+key)
 		}

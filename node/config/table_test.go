@@ -175,7 +175,7 @@ func writeFile(t *testing.T, text string) string {
 }
 
 func TestShortHelpNamesRealFlags(t *testing.T) {
-	for _, word := range strings.Fields(helpCommon) {
+	for word := range strings.FieldsSeq(helpCommon) {
 		if strings.HasPrefix(word, "--") && !slices.Contains(FlagNames(), word) {
 			t.Errorf("the help names %s, which is not a flag", word)
 		}

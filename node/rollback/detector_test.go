@@ -92,8 +92,7 @@ func (w *world) add(t *testing.T, b taken, node uint64) {
 // expect checks the guard after some time.
 func (w *world) expect(t *testing.T, after time.Duration, admits, risen bool) {
 	t.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	admitted := false
 	select {
 	case <-w.Admitted():

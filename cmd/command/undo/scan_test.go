@@ -26,7 +26,7 @@ type alphabet struct {
 }
 
 func lettersFrom(key []byte) (kvs []*mvccpb.KeyValue) {
-	for _, letter := range strings.Split(letters, "") {
+	for letter := range strings.SplitSeq(letters, "") {
 		if letter >= string(key) {
 			kvs = append(kvs, &mvccpb.KeyValue{Key: []byte(letter)})
 		}

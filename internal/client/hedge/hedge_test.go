@@ -44,8 +44,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		})
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		if n := inFlight.Load(); n != maxInFlight {
 			t.Errorf("%d attempts in flight, want %d", n, maxInFlight)
 		}

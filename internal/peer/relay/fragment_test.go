@@ -44,8 +44,7 @@ func TestIncompleteFramesAreDropped(t *testing.T) {
 		if _, ok := a.add(frameID{1, 0}, 2, 3, []byte("c")); ok {
 			t.Error("a gap was accepted")
 		}
-		time.Sleep(frameTimeout)
-		synctest.Wait()
+		synctest.Sleep(frameTimeout)
 		if len(a.partial) > 0 || a.bytes > 0 {
 			t.Errorf("%d frames with %d bytes are left", len(a.partial), a.bytes)
 		}

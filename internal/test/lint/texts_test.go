@@ -35,7 +35,7 @@ func TestQuotedMessages(t *testing.T) {
 	}
 	all := pages(t, os.DirFS(root(t)))
 	var page string
-	for _, name := range strings.Fields("cluster troubleshooting security backup disasters membership upgrading") {
+	for name := range strings.FieldsSeq("cluster troubleshooting security backup disasters membership upgrading") {
 		page += all["docs/operate/"+name+".md"]
 	}
 	n := 0

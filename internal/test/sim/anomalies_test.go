@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -165,9 +166,7 @@ func registers() porcupine.Model {
 			if !holds {
 				return []any{now}
 			}
-			for k, v := range in.writes {
-				values[k] = v
-			}
+			maps.Copy(values, in.writes)
 			next := []any{printState(values)}
 			if out.unknown {
 				next = append(next, now)

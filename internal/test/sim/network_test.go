@@ -388,7 +388,7 @@ func (n *network) begun() int {
 func TestStopListeningAwaitsADelivery(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		from := &transport{net: c.net, p: c.node(1), dead: new(atomic.Bool)}
-		to := &transport{net: c.net, p: c.node(2), dead: new(atomic.Bool), endpoint: endpoint{node: 99}}
+		to := &transport{net: c.net, p: c.node(2), dead: new(atomic.Bool), node: 99}
 		var handled atomic.Bool
 		to.Listen(func(uint64, []byte) {
 			time.Sleep(time.Second)

@@ -45,7 +45,7 @@ func printState(state map[string]string) string {
 
 func parseState(s string) map[string]string {
 	state := make(map[string]string)
-	for _, f := range strings.Fields(s) {
+	for f := range strings.FieldsSeq(s) {
 		k, v, _ := strings.Cut(f, "=")
 		state[k] = v
 	}

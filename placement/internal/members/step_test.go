@@ -1,6 +1,7 @@
 package members
 
 import (
+	"maps"
 	"slices"
 	"testing"
 
@@ -21,12 +22,8 @@ func TestNextStep(t *testing.T) {
 	three := map[uint64]want{1: voter, 2: voter, 3: voter}
 	with := func(changed map[uint64]want) map[uint64]want {
 		all := map[uint64]want{}
-		for id, w := range three {
-			all[id] = w
-		}
-		for id, w := range changed {
-			all[id] = w
-		}
+		maps.Copy(all, three)
+		maps.Copy(all, changed)
 		return all
 	}
 	for _, tc := range []struct {
