@@ -54,7 +54,7 @@ type locksService struct {
 var _ latchkeyv1.LocksServer = (*locksService)(nil)
 
 // runLockCall runs a call that may block indefinitely, registers it so that Stop cancels it, and converts its error.
-func runLockCall[Response any](ctx context.Context, s *locksService, call func(context.Context) (Response, error)) (resp Response, err error) {
+func (s *locksService) runLockCall[Response any](ctx context.Context, call func(context.Context) (Response, error)) (resp Response, err error) {
 	if callmux.From(ctx) == nil { // a call of a lock stream is cancelled with its stream
 		var done func()
 		if ctx, done, err = s.streams.open(ctx, false); err != nil {
@@ -86,7 +86,7 @@ func (s *locksService) status(ctx context.Context, err error) error {
 
 // Acquire returns when the client holds the requested locks, or block_time_ms has passed.
 func (s *locksService) Acquire(ctx context.Context, r *latchkeyv1.AcquireRequest) (*latchkeyv1.AcquireResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return s.acquire(ctx, r, nil) })
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.AcquireResponse, error) { return s.acquire(ctx, r, nil) })
 }
 
 // AcquireStream is Acquire, and also streams the waiter's queue position.
@@ -96,7 +96,7 @@ func (s *locksService) AcquireStream(
 	if err := callOf(stream.Context()).takeSlots(stream.Context(), r, router.Single, 1); err != nil {
 		return apierr.Status(err)
 	}
-	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
+	_, err := s.runLockCall(stream.Context(), func(ctx context.Context) (struct{}, error) {
 		// Send errors can be ignored, because a failed stream cancels its context.
 		resp, err := s.acquire(ctx, r, func(name string, p lock.Position) {
 			_ = stream.Send(&latchkeyv1.AcquireProgress{Step: &latchkeyv1.AcquireProgress_Position{
@@ -204,7 +204,7 @@ func millis(ms int64) time.Duration {
 
 // Renew renews the lease of a held lock.
 func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*latchkeyv1.RenewResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.RenewResponse, error) {
 		l, err := s.locks.Renew(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), millis(r.GetExtendTimeMs()))
 		if err != nil {
 			return nil, err
@@ -215,7 +215,7 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 
 // Release releases one hold of a lock.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
 		holds, err := s.locks.Release(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
@@ -223,7 +223,7 @@ func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest
 
 // Validate reports whether a fencing token belongs to a current holder.
 func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateRequest) (*latchkeyv1.ValidateResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
 		valid, holders, err := s.locks.Validate(ctx, r.GetLockKey(), r.GetFencingToken())
 		if err != nil {
 			return nil, err
@@ -234,7 +234,7 @@ func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateReque
 
 // Get returns a lock's holders and waiters.
 func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latchkeyv1.Lock, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Lock, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		q, err := s.locks.Get(ctx, r.GetLockKey())
 		if err != nil {
 			return nil, err
@@ -282,7 +282,7 @@ func (s *locksService) addDetails(ctx context.Context, q *lock.Queue, l *latchke
 
 // List returns a page of locks.
 func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
 		// The cursor is base64, because it may be a lock name that is not valid UTF-8.
 		cursor, err := base64.RawURLEncoding.DecodeString(r.GetCursor())
 		if err != nil {
@@ -323,7 +323,7 @@ func (s *locksService) addValues(ctx context.Context, page *lock.Page, resp *lat
 
 // Watch streams a lock's events.
 func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStreamingServer[latchkeyv1.WatchResponse]) error {
-	_, err := runLockCall(stream.Context(), s, func(ctx context.Context) (struct{}, error) {
+	_, err := s.runLockCall(stream.Context(), func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, s.locks.Watch(keyspace.KeepLogin(ctx), r.GetLockKey(), r.GetFromRevision(), func(rev int64, events []lock.Event) error {
 			resp := &latchkeyv1.WatchResponse{Revision: rev}
 			var ageMs *int64
@@ -348,7 +348,7 @@ func (s *locksService) Watch(r *latchkeyv1.WatchRequest, stream grpc.ServerStrea
 func (s *locksService) ForceRelease(
 	ctx context.Context, r *latchkeyv1.ForceReleaseRequest,
 ) (*latchkeyv1.ForceReleaseResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ForceReleaseResponse, error) {
 		err := s.locks.ForceRelease(ctx, r.GetLockKey(), r.GetFencingToken(), r.GetReason())
 		if err == nil {
 			s.metrics.ForceReleased()
@@ -359,7 +359,7 @@ func (s *locksService) ForceRelease(
 
 // OpenSession grants a session.
 func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessionRequest) (*latchkeyv1.Session, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.Session, error) {
 		if len(r.GetClientId()) > lock.MaxClient {
 			return nil, &lock.FieldError{Field: "client_id", Reason: "is too long"}
 		}
@@ -369,7 +369,7 @@ func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessio
 
 // RenewSession renews a session.
 func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSessionRequest) (*latchkeyv1.Session, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.Session, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.Session, error) {
 		if err := checkSession(r.GetSessionId()); err != nil {
 			return nil, err
 		}
@@ -381,7 +381,7 @@ func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSess
 func (s *locksService) CloseSession(
 	ctx context.Context, r *latchkeyv1.CloseSessionRequest,
 ) (*latchkeyv1.CloseSessionResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
 		if err := checkSession(r.GetSessionId()); err != nil {
 			return nil, err
 		}

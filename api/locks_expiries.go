@@ -36,7 +36,7 @@ func (s *Server) sharedExpiries() *share.Share[struct{}, *latchkeyv1.ListExpirie
 
 // ListExpiries returns the recent expiries of the locks that the caller may read.
 func (s *locksService) ListExpiries(ctx context.Context, r *latchkeyv1.ListExpiriesRequest) (*latchkeyv1.ListExpiriesResponse, error) {
-	return runLockCall(ctx, s, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
+	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
 		if r.GetLimit() < 0 || r.GetLimit() > lock.MaxListed {
 			return nil, &lock.FieldError{Field: "limit", Reason: fmt.Sprintf("must be from 1 to %d", lock.MaxListed)}
 		}

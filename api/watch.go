@@ -66,7 +66,7 @@ func (s *watchService) Watch(stream pb.Watch_WatchServer) error {
 			state.grant.Release()
 		}
 	}()
-	w.in = receive(s.streams, stream.Recv)
+	w.in = s.streams.receive(stream.Recv)
 	defer w.in.close()
 	defer w.stopTicker()
 	ctx, cancel := context.WithCancel(keyspace.KeepLogin(stream.Context()))

@@ -18,7 +18,7 @@ type Candidate struct {
 // Campaign returns when the caller's lease leads the election with a value.
 func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value []byte) (Candidate, error) {
 	c := &contender{s: s, prefix: prefixOf(name), campaigns: true, value: value}
-	return withLease(ctx, s, c.prefix, lease, func(lease int64) (Candidate, error) {
+	return s.withLease(ctx, c.prefix, lease, func(lease int64) (Candidate, error) {
 		if err := c.contend(ctx, lease); err != nil {
 			return Candidate{}, err
 		}
@@ -29,7 +29,7 @@ func (s *Service) Campaign(ctx context.Context, name []byte, lease int64, value 
 // Proclaim changes the value of a leader. A lease of 0 is for the service to grant.
 func (s *Service) Proclaim(ctx context.Context, p EntryRef, value []byte) (*pb.ResponseHeader, error) {
 	key := []byte(p.Key)
-	return withLease(ctx, s, p.Key, p.Lease, func(lease int64) (*pb.ResponseHeader, error) {
+	return s.withLease(ctx, p.Key, p.Lease, func(lease int64) (*pb.ResponseHeader, error) {
 		for {
 			kv, _, err := s.read(ctx, p.Key)
 			leads := kv.GetCreateRevision() == p.Token

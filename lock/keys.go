@@ -36,7 +36,7 @@ func oldest(prefix string) *pb.RangeRequest {
 
 // withLease runs a call on a key or prefix with the caller's lease, or with a new one on the key's shard if that is 0. It
 // revokes the new lease if the call is refused. After other errors the lease stays until it expires, as in etcd.
-func withLease[T any](ctx context.Context, s *Service, key string, lease int64, call func(lease int64) (T, error)) (result T, _ error) {
+func (s *Service) withLease[T any](ctx context.Context, key string, lease int64, call func(lease int64) (T, error)) (result T, _ error) {
 	if lease != 0 {
 		return call(lease)
 	}

@@ -19,7 +19,7 @@ type Held struct {
 // grant.
 func (s *Service) Lock(ctx context.Context, name []byte, lease int64) (Held, error) {
 	c := &contender{s: s, prefix: prefixOf(name)}
-	return withLease(ctx, s, c.prefix, lease, func(lease int64) (Held, error) {
+	return s.withLease(ctx, c.prefix, lease, func(lease int64) (Held, error) {
 		if err := c.contend(ctx, lease); err != nil {
 			return Held{}, err
 		}

@@ -67,11 +67,11 @@ func (c *checker) check(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 	send := func(ctx context.Context) (*latchkeyv1.ClusterCheck, error) {
 		return latchkeyv1.NewChecksClient(etcd.ActiveConnection()).CheckCluster(ctx, &c.request, anySize)
 	}
-	result, err := request(ctx, &c.connection, send)
+	result, err := c.connection.request(ctx, send)
 	if result.GetStale() && !c.anyHasLeader(ctx) {
 		return result, err // another survey would wait for the same silent nodes
 	}
-	return preferCurrent(ctx, &c.connection, send, result, err)
+	return c.preferCurrent(ctx, send, result, err)
 }
 
 // anyHasLeader reports whether some endpoint responds promptly and knows a leader.

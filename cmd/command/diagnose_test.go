@@ -28,7 +28,7 @@ func TestChangeWithoutAQuorumIsExplained(t *testing.T) {
 		sh := &sharder{connection: connection{endpoints: "a,b,c,d,e,f,g", commandTimeout: 5 * time.Second}, calls: noQuorum{}}
 		attempts := 0
 		change := func(failure error) error {
-			_, err := once(t.Context(), sh, "", func() (*struct{}, error) {
+			_, err := sh.once(t.Context(), "", func() (*struct{}, error) {
 				attempts++
 				time.Sleep(7 * time.Second)
 				return nil, failure

@@ -50,7 +50,7 @@ func (f *lockFlags) confirmBusy(ctx context.Context, c *client.Client, session *
 
 // isWaiting reports whether a key is in the lock's queue and does not hold the lock.
 func (f *lockFlags) isWaiting(ctx context.Context, c *client.Client, key string) (bool, error) {
-	entry, err := request(ctx, &f.connection, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.Etcd().Get(ctx, key) })
+	entry, err := f.request(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.Etcd().Get(ctx, key) })
 	if err != nil || len(entry.Kvs) == 0 {
 		return false, err
 	}
@@ -63,7 +63,7 @@ func (f *lockFlags) isWaiting(ctx context.Context, c *client.Client, key string)
 
 // holders returns the lock's holders. It prefers Validate to Client.Holders, which downloads all waiters and nested locks.
 func (f *lockFlags) holders(ctx context.Context, c *client.Client) ([]*latchkeyv1.Place, error) {
-	resp, err := request(ctx, &f.connection, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
+	resp, err := f.request(ctx, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
 		anyToken := &latchkeyv1.ValidateRequest{LockKey: f.name, FencingToken: 1}
 		return latchkeyv1.NewLocksClient(c.Etcd().ActiveConnection()).Validate(ctx, anyToken, anySize)
 	})

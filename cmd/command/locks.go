@@ -133,13 +133,13 @@ func (in *inspector) page(ctx context.Context, r *latchkeyv1.ListRequest) (*latc
 	count := func(ctx context.Context) (*pb.RangeResponse, error) {
 		return in.kv.Range(ctx, &pb.RangeRequest{Key: keys.KeyBytes(), RangeEnd: keys.RangeBytes(), CountOnly: true})
 	}
-	return longRequest(ctx, &in.connection, count, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
+	return in.longRequest(ctx, count, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
 		return in.locks.List(ctx, r, anySize)
 	})
 }
 
 func (in *inspector) show(ctx context.Context, args []string) error {
-	l, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.Lock, error) {
+	l, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0], Details: true}, anySize)
 	})
 	if err != nil {
@@ -171,7 +171,7 @@ func (in *inspector) parseToken(_ *cobra.Command, args []string) (err error) {
 // forceRelease reads the lock first, which waits for a working node. The write is not hedged: a
 // duplicate would report that the token is unknown.
 func (in *inspector) forceRelease(ctx context.Context, args []string) error {
-	_, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
+	_, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
 		return in.locks.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: args[0], FencingToken: in.token}, anySize)
 	})
 	if errors.Is(err, errNoAnswer) {

@@ -28,7 +28,7 @@ func (in *inspector) expired(ctx context.Context, args []string) error {
 	if len(args) > 0 {
 		r.Prefix = args[0]
 	}
-	resp, err := request(ctx, &in.connection, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
+	resp, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
 		return in.locks.ListExpiries(ctx, r, anySize)
 	})
 	if status.Code(err) == codes.Unimplemented {

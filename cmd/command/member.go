@@ -99,7 +99,7 @@ func (m *memberAdmin) listed(run func(context.Context, *memberList, []string) er
 
 // list returns the members in the order of their names, with n2 before n10.
 func (m *memberAdmin) list(ctx context.Context) (*memberList, error) {
-	list, err := current(ctx, &m.connection, func(ctx context.Context) (*memberList, error) {
+	list, err := m.current(ctx, func(ctx context.Context) (*memberList, error) {
 		return m.members.ListMembers(ctx, new(latchkeyv1.ListMembersRequest), anySize)
 	})
 	slices.SortStableFunc(list.GetMembers(), func(a, b *latchkeyv1.Member) int { return natural.Compare(a.GetName(), b.GetName()) })
@@ -171,7 +171,7 @@ func (m *memberAdmin) allow(ctx context.Context, list *memberList, names []strin
 			say(m.out, "%s is not excluded", name)
 			continue
 		}
-		_, err := current(ctx, &m.connection, func(ctx context.Context) (*memberList, error) {
+		_, err := m.current(ctx, func(ctx context.Context) (*memberList, error) {
 			return m.members.AllowMember(ctx, &latchkeyv1.MemberName{Name: name}, anySize)
 		})
 		if err != nil {
@@ -207,7 +207,7 @@ func (m *memberAdmin) scale(ctx context.Context, list *memberList, args []string
 			return fmt.Errorf("exclude %s: %w", name, errNoQuorum)
 		}
 		var err error
-		list, err = current(ctx, &m.connection, func(ctx context.Context) (*memberList, error) {
+		list, err = m.current(ctx, func(ctx context.Context) (*memberList, error) {
 			return m.members.ExcludeMember(ctx, &latchkeyv1.MemberName{Name: name}, anySize)
 		})
 		if err != nil {

@@ -142,7 +142,7 @@ func (p *placer) shown(s Streams, run func(context.Context, []string) (*placemen
 }
 
 func (p *placer) status(ctx context.Context, _ []string) (*placementStatus, error) {
-	return current(ctx, &p.connection, func(ctx context.Context) (*placementStatus, error) {
+	return p.current(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return p.calls.GetPlacement(ctx, new(latchkeyv1.GetPlacementRequest), anySize)
 	})
 }
@@ -153,7 +153,7 @@ const changeTime = 5 * time.Second
 
 // change sends a request once, so that no duplicate can undo a later change.
 func (p *placer) change(ctx context.Context, send func(context.Context) (*placementStatus, error)) (*placementStatus, error) {
-	return once(ctx, &p.sharder, "the change may have been made; check with latchkey placement status", func() (*placementStatus, error) {
+	return p.once(ctx, "the change may have been made; check with latchkey placement status", func() (*placementStatus, error) {
 		ctx, cancel := context.WithTimeout(ctx, p.commandTimeout+changeTime)
 		defer cancel()
 		return send(ctx)

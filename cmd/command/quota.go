@@ -92,7 +92,7 @@ func (q *quotaAdmin) shown(s Streams, run func(context.Context) (*quotaList, err
 }
 
 func (q *quotaAdmin) listQuotas(ctx context.Context) (*quotaList, error) {
-	return current(ctx, &q.connection, func(ctx context.Context) (*quotaList, error) {
+	return q.current(ctx, func(ctx context.Context) (*quotaList, error) {
 		return q.quotas.ListQuotas(ctx, new(latchkeyv1.ListQuotasRequest), anySize)
 	})
 }
@@ -110,7 +110,7 @@ func (q *quotaAdmin) remove(ctx context.Context) (*quotaList, error) {
 
 // change sends a request once, so that no duplicate can undo a later change.
 func (q *quotaAdmin) change(ctx context.Context, send func(context.Context) (*quotaList, error)) (*quotaList, error) {
-	return once(ctx, &q.sharder, "the change may have been made; check with latchkey quota list", func() (*quotaList, error) {
+	return q.once(ctx, "the change may have been made; check with latchkey quota list", func() (*quotaList, error) {
 		ctx, cancel := q.bounded(ctx)
 		defer cancel()
 		return send(ctx)

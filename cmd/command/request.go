@@ -23,7 +23,7 @@ const maxExtensions = 64
 var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 
 // request sends a hedged request within the command timeout.
-func request[T any](ctx context.Context, c *connection, send func(context.Context) (T, error)) (T, error) {
+func (c *connection) request[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	// Hedge late: a page can be expensive, and duplicates would slow it down further.
@@ -51,7 +51,7 @@ func hedged[T any](ctx context.Context, delay func() time.Duration, send func(co
 
 // longRequest is request for work that grows with the store. After each timeout it continues if the cluster has
 // responded to a quick probe, and an attempt is still running that began before that probe.
-func longRequest[P, T any](ctx context.Context, c *connection, probe func(context.Context) (P, error), send func(context.Context) (T, error)) (T, error) {
+func (c *connection) longRequest[P, T any](ctx context.Context, probe func(context.Context) (P, error), send func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()

@@ -159,19 +159,19 @@ func explainShardError(err error) error {
 }
 
 func (sh *sharder) list(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
-	return current(ctx, &sh.connection, func(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
+	return sh.current(ctx, func(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
 		return sh.calls.ListShards(ctx, &latchkeyv1.ListShardsRequest{}, anySize)
 	})
 }
 
 // current sends an idempotent request, and prefers a response that is not stale.
-func current[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error)) (T, error) {
-	first, err := request(ctx, c, send)
-	return preferCurrent(ctx, c, send, first, err)
+func (c *connection) current[T interface{ GetStale() bool }](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
+	first, err := c.request(ctx, send)
+	return c.preferCurrent(ctx, send, first, err)
 }
 
 // preferCurrent takes one node's result. If that node has no quorum, it asks the others, concurrently so that their waits do not add up.
-func preferCurrent[T interface{ GetStale() bool }](ctx context.Context, c *connection, send func(context.Context) (T, error), best T, err error) (T, error) {
+func (c *connection) preferCurrent[T interface{ GetStale() bool }](ctx context.Context, send func(context.Context) (T, error), best T, err error) (T, error) {
 	if !best.GetStale() && !wrongNode(err) {
 		return best, err
 	}
@@ -181,7 +181,7 @@ func preferCurrent[T interface{ GetStale() bool }](ctx context.Context, c *conne
 	var others sync.WaitGroup
 	for range len(c.addresses()) - 1 {
 		others.Go(func() {
-			next, failed := request(ctx, c, send)
+			next, failed := c.request(ctx, send)
 			mu.Lock()
 			defer mu.Unlock()
 			if wrongNode(err) || failed == nil && (err != nil || best.GetStale()) {
@@ -214,13 +214,13 @@ func (sh *sharder) merge(ctx context.Context) (*latchkeyv1.ListShardsResponse, e
 }
 
 func (sh *sharder) reshard(ctx context.Context, start func() (progressStream, error)) (*latchkeyv1.ListShardsResponse, error) {
-	return once(ctx, sh, "the reshard may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
+	return sh.once(ctx, "the reshard may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
 		return sh.follow(start())
 	})
 }
 
 func (sh *sharder) move(ctx context.Context) (*latchkeyv1.ListShardsResponse, error) {
-	return once(ctx, sh, "the move may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
+	return sh.once(ctx, "the move may still be running; check with latchkey shard list", func() (*latchkeyv1.ListShardsResponse, error) {
 		progress := showProgress(sh.notes)
 		defer progress.stop()
 		stream, err := sh.calls.MoveReplica(ctx, &sh.moved, anySize)
@@ -238,7 +238,7 @@ func (sh *sharder) move(ctx context.Context) (*latchkeyv1.ListShardsResponse, er
 
 // once lists the shards first, which waits for a working node, and then sends a change. It never repeats a
 // request that may have started: the duplicate would conflict with the first. advice is for an unknown outcome.
-func once[T any](ctx context.Context, sh *sharder, advice string, send func() (*T, error)) (result *T, err error) {
+func (sh *sharder) once[T any](ctx context.Context, advice string, send func() (*T, error)) (result *T, err error) {
 	list, err := sh.list(ctx)
 	if err != nil {
 		return nil, err

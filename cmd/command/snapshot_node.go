@@ -69,7 +69,7 @@ func (c *connection) reach(ctx context.Context) (*snapshotNode, error) {
 		return nil, err
 	}
 	n := &snapshotNode{connection: c, etcd: etcd, conn: pb.NewMaintenanceClient(etcd.ActiveConnection())}
-	_, err = request(ctx, c, func(ctx context.Context) (*pb.MemberListResponse, error) {
+	_, err = c.request(ctx, func(ctx context.Context) (*pb.MemberListResponse, error) {
 		return pb.NewClusterClient(etcd.ActiveConnection()).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	})
 	n.stale = errors.Is(err, errNoAnswer)

@@ -80,7 +80,7 @@ func (u *undoer) connected(run func(ctx context.Context, store *undo.Store, arg 
 		}
 		defer func() { _ = etcd.Close() }()
 		// The store retries for several timeouts, which is worthwhile only after the work has begun.
-		if _, err := request(cmd.Context(), &u.connection, func(ctx context.Context) (*pb.MemberListResponse, error) {
+		if _, err := u.request(cmd.Context(), func(ctx context.Context) (*pb.MemberListResponse, error) {
 			return pb.NewClusterClient(etcd.ActiveConnection()).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		}); errors.Is(err, errNoAnswer) {
 			return err

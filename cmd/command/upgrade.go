@@ -43,13 +43,13 @@ func upgradeCommand(s Streams) *cobra.Command {
 }
 
 func (u *upgrader) status(ctx context.Context) (*upgradeStatus, error) {
-	return current(ctx, &u.connection, func(ctx context.Context) (*upgradeStatus, error) {
+	return u.current(ctx, func(ctx context.Context) (*upgradeStatus, error) {
 		return u.upgrades.GetUpgrade(ctx, new(latchkeyv1.GetUpgradeRequest))
 	})
 }
 
 func (u *upgrader) finalize(ctx context.Context) (*upgradeStatus, error) {
-	return once(ctx, &u.sharder, "the upgrade may still become final; check with latchkey upgrade status", func() (*upgradeStatus, error) {
+	return u.once(ctx, "the upgrade may still become final; check with latchkey upgrade status", func() (*upgradeStatus, error) {
 		ctx, cancel := u.bounded(ctx)
 		defer cancel()
 		return u.upgrades.FinalizeUpgrade(ctx, new(latchkeyv1.FinalizeUpgradeRequest))

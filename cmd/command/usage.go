@@ -122,14 +122,14 @@ func (u *usageRanker) fetch(ctx context.Context, calls latchkeyv1.UsageClient) (
 	u.commandTimeout += usage.NodeTimeout // the server waits this long for a frozen member
 	writes := func(ctx context.Context) (*latchkeyv1.UsageReport, error) { return calls.GetUsage(ctx, quick) }
 	if u.query.WritesOnly {
-		return request(ctx, &u.connection, writes)
+		return u.request(ctx, writes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, usage.Timeout+u.commandTimeout)
 	defer cancel()
 	var report *latchkeyv1.UsageReport
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error {
-		_, err := request(ctx, &u.connection, writes)
+		_, err := u.request(ctx, writes)
 		return err
 	})
 	both.Go(func() (err error) {

@@ -18,7 +18,7 @@ func (u *usageRanker) splitsItself(ctx context.Context, calls latchkeyv1.Placeme
 	if !slices.ContainsFunc(splits, func(s *latchkeyv1.SplitAdvice) bool { return len(s.GetKey()) > 0 }) {
 		return false
 	}
-	status, err := request(ctx, &u.connection, func(ctx context.Context) (*placementStatus, error) {
+	status, err := u.request(ctx, func(ctx context.Context) (*placementStatus, error) {
 		return calls.GetPlacement(ctx, new(latchkeyv1.GetPlacementRequest), anySize)
 	})
 	return err == nil && status.GetSettings().GetAutoShard()
