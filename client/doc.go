@@ -19,5 +19,12 @@
 // List every node in the clientv3 endpoints. If a node stops responding, the client repeats its requests
 // at the other nodes. On a cluster with several shards, NewRouting and OpenFor save hops between nodes.
 //
+// Acquires, releases and renewals share one gRPC stream, so unary interceptors do not see them. If a call's context has
+// gRPC metadata, as from clientv3.WithRequireLeader, the client falls back to unary calls and polling, which are slower.
+//
+// With thousands of clients from New, add grpc.WithStaticStreamWindowSize(1<<20) and grpc.WithStaticConnWindowSize(1<<20)
+// to their DialOptions. Otherwise gRPC sends a ping to tune its flow control after every heartbeat on that stream. With
+// these options, a connection carries at most 1 MiB per round trip.
+//
 // This package, concurrency.Mutex, etcdctl lock and the lock API share one FIFO queue per lock name.
 package client
