@@ -18,32 +18,23 @@ import org.junit.jupiter.api.io.TempDir;
 /** Compiles and runs the Java examples of docs/develop/java.md. */
 class DocsTest extends WithServer {
     private static final String IMPORTS =
-            "import io.latchkey.*; import java.time.*; import java.util.*; import java.util.concurrent.*;\n"
-            + "import java.nio.file.*;\n";
-    /** Debian does not package Micrometer. These are the signatures that the example uses. */
-    private static final String MICROMETER = "interface Timer { void record(Duration duration); }\n"
-            + "interface Counter { void increment(); }\n"
-            + "interface MeterRegistry {\n"
-            + "Timer timer(String name, String... tags); Counter counter(String name, String... tags); }\n";
+            "import io.latchkey.*; import java.time.*; import java.util.*; import java.util.concurrent.*;\n";
 
     @Test
     void examples(@TempDir Path dir) throws Exception {
         String page = Files.readString(Path.of("../../docs/develop/java.md")).replace("127.0.0.1:2379", server.address);
         List<String> programs = new ArrayList<>();
         StringBuilder snippets = new StringBuilder();
-        StringBuilder types = new StringBuilder(MICROMETER);
         for (Matcher block = Pattern.compile("(?s)```java\n(.*?)```").matcher(page); block.find();) {
             String code = block.group(1);
             if (code.startsWith("import ")) {
                 programs.add(Files.writeString(dir.resolve("Example.java"), code).toString());
-            } else if (code.startsWith("record ")) {
-                types.append(code);
             } else {
                 snippets.append("{\n").append(code).append("}\n");
             }
         }
         assertEquals(1, programs.size());
-        programs.add(Files.writeString(dir.resolve("Snippets.java"), IMPORTS + types
+        programs.add(Files.writeString(dir.resolve("Snippets.java"), IMPORTS
                 + "public class Snippets { public static void main(String[] args) throws Exception {\n"
                 + "Example.main(args);\n"
                 + "var client = LatchkeyClient.create(\"" + server.address + "\");\n" + snippets + "}}")
