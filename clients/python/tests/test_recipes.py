@@ -1,6 +1,6 @@
-"""The scheduler recipes, with Debian's APScheduler and Celery.
+"""The programs in examples/schedulers, with Debian's APScheduler and Celery.
 
-They run with their printed schedules. The test sets the wall clock of each host, and shortens the waits.
+They run with their own schedules. The test sets the wall clock of each host, and shortens the waits.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from conftest import eventually, free_address
 import latchkey
 from latchkey._responses import ACQUIRE
 
-PAGE = Path(__file__).parents[3] / "docs" / "develop" / "jobs.md"
+EXAMPLES = Path(__file__).parents[3] / "examples" / "schedulers"
 PYTHON = "/usr/bin/python3", Path(__file__).with_name("fake_clock.py")
 CELERY = "celery", "-A", "tasks"
 ZONES = "America/Los_Angeles", "Asia/Kathmandu", "UTC"
@@ -76,8 +76,8 @@ class Hosts:
             "timeout=30": "timeout=0",
         }
 
-    def save(self, block, file):
-        (program,) = re.findall(rf"(?ms)^```python {block}\n(.*?)^```", PAGE.read_text())
+    def save(self, file):
+        program = (EXAMPLES / file).read_text()
         for pattern, replacement in self.replacements.items():
             program = re.sub(pattern, replacement, program)
         (self.directory / file).write_text(program)
@@ -97,7 +97,7 @@ class Hosts:
         return host
 
     def scheduler(self, tick=WINTER):
-        return self.start("main", now=tick - MOMENT)
+        return self.start("apscheduler_job", now=tick - MOMENT)
 
     def beat(self, state, now=WINTER - MOMENT):
         flags = f"--schedule={state}", "--max-interval=1", "--loglevel=debug"
@@ -132,7 +132,7 @@ def broker(hosts):
 
 @pytest.mark.parametrize(("tick", "suffix"), [(WINTER, "@20270327T020000Z"), (SUMMER, "@20270328T010000Z")])
 def test_apscheduler_runs_a_tick_once(hosts, server, name, tick, suffix):
-    hosts.save("apscheduler-once", "main.py")
+    hosts.save("apscheduler_job.py")
     ahead, behind = hosts.scheduler(tick), hosts.scheduler(tick)
     ahead.reach(tick + 45)
     ahead.expect(FINISHED)
@@ -144,7 +144,7 @@ def test_apscheduler_runs_a_tick_once(hosts, server, name, tick, suffix):
 
 
 def test_apscheduler_logs_each_run_that_it_cannot_start(hosts, endpoint, client, name):
-    hosts.save("apscheduler-once", "main.py")
+    hosts.save("apscheduler_job.py")
     overlapping, missing, paused, isolated = (hosts.scheduler(SUMMER + day * DAY) for day in range(4))
     with client.lock(name):
         overlapping.reach(SUMMER)
@@ -174,7 +174,7 @@ def print(text, original=print):
 
 
 def test_celery_runs_a_tick_once_or_fails(hosts, broker, endpoint, server, client, name):
-    hosts.save("celery-once", "tasks.py")
+    hosts.save("tasks.py")
     with (hosts.directory / "tasks.py").open("a") as file:
         file.write(FAIL_ONCE)
     first, second, worker = hosts.beat("first"), hosts.beat("second"), hosts.worker(WINTER - 20 * MINUTE)

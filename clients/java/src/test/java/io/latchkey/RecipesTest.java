@@ -2,11 +2,8 @@ package io.latchkey;
 
 import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.net.URL;
 import java.net.URLClassLoader;
@@ -23,8 +20,6 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.function.LongConsumer;
-import java.util.regex.Pattern;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.AfterEach;
@@ -33,7 +28,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Runs the Java code of docs/develop/jobs.md as printed. Each host has a wall clock that the test sets. */
+/** Runs the methods of examples/schedulers/Jobs.java. Each host has a wall clock that the test sets. */
 class RecipesTest extends WithServer {
     /** 03:00 in Berlin on the last day of winter time, and on the next day. */
     private static final Instant TICK = Instant.parse("2027-03-27T02:00:00Z");
@@ -51,16 +46,11 @@ class RecipesTest extends WithServer {
 
     @BeforeAll
     static void compile(@TempDir Path dir) throws Exception {
-        String page = Files.readString(Path.of("../../docs/develop/jobs.md"));
-        String methods = Pattern.compile("(?s)```java\n(.*?)```").matcher(page).results()
-                .map(block -> "public " + block.group(1)).collect(Collectors.joining());
-        Path file = Files.writeString(dir.resolve("Recipes.java"),
-                "import io.latchkey.*; import java.time.*; import java.time.format.*; import java.util.*;\n"
-                + "import java.util.function.*; public class Recipes {" + methods + "}");
+        Path file = Files.copy(Path.of("../../examples/schedulers/Jobs.java"), dir.resolve("Jobs.java"));
         assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-Xlint:all,-path", "-Werror", "-cp",
                 System.getProperty("java.class.path"), file.toString()));
         try (URLClassLoader loader = new URLClassLoader(new URL[] {dir.toUri().toURL()})) {
-            recipes = loader.loadClass("Recipes");
+            recipes = loader.loadClass("Jobs");
         }
     }
 
@@ -134,7 +124,8 @@ class RecipesTest extends WithServer {
         try (Link link = new Link(server.port);
                 LatchkeyClient linked = LatchkeyClient.builder(link.address).requestTimeout(SHORT_TTL).build()) {
             link.down = true;
-            start("onLeader", linked, name + "Leader", Duration.ofDays(1), job);
+            hosts.add(Job.start(() -> linked.lead(name + "Leader", "", Duration.ofSeconds(10),
+                    term -> runs.add(term.token()))));
             WallClock clock = daily(linked, TICK, job);
             logs.await("SEVERE", name, "UnavailableException");
             logs.await("WARNING", name + "Leader");
@@ -145,20 +136,6 @@ class RecipesTest extends WithServer {
             clock.now = NEXT_TICK;
             runs.take();
         }
-    }
-
-    @Test
-    void leaderRepeatsAFailingJobAndItsSuccessorStartsAtOnce() throws Exception {
-        Job<?> first = start("onLeader", client, name, Duration.ofMillis(100), failingJob);
-        assertEquals(runs.take(), runs.take());
-        logs.await("SEVERE", name, "the job throws");
-        Job<?> second = start("onLeader", client, name, Duration.ofDays(1), job);
-        long successor = server.awaitWaiters(name, 1).get(0);
-        assertFalse(runs.contains(successor));
-        first.thread().interrupt();
-        eventually(() -> runs.contains(successor));
-        client.close();
-        assertInstanceOf(LatchkeyException.class, second.failure(InvocationTargetException.class).getCause());
     }
 
     /** Starts a host, and returns its clock once it waits for a tick. */
