@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestPostgreSQLPrograms runs the schema and the complete programs of docs/develop/fencing.md.
+// TestPostgreSQLPrograms runs the programs in examples/fencing with the schema of docs/develop/fencing.md.
 func TestPostgreSQLPrograms(t *testing.T) {
 	t.Parallel()
 	db, dsn, jdbcURL := postgresForAllLanguages(t)
@@ -26,12 +26,14 @@ func TestPostgreSQLPrograms(t *testing.T) {
 	node := harness.NewProcess(t)
 	save := func(language, name string) string {
 		t.Helper()
-		found := blocks(t, language)
-		if len(found) != 1 {
-			t.Fatalf("docs/develop/fencing.md has %d blocks of %s", len(found), language)
+		source, err := os.ReadFile("../../examples/fencing/" + name)
+		program := string(harness.Must(t, source, err))
+		unindented := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+		if found := blocks(t, language); len(found) != 1 || !strings.Contains(unindented(program), unindented(found[0])) {
+			t.Errorf("docs/develop/fencing.md must have one excerpt of %s, but has %q", name, found)
 		}
 		file := filepath.Join(t.TempDir(), name)
-		harness.Must(t, file, os.WriteFile(file, []byte(strings.ReplaceAll(found[0], "127.0.0.1:2379", node.Addr)), 0o600))
+		harness.Must(t, file, os.WriteFile(file, []byte(strings.ReplaceAll(program, "127.0.0.1:2379", node.Addr)), 0o600))
 		return file
 	}
 	java, err := harness.Java(save("java", "Fenced.java"), "/usr/share/java/postgresql.jar")

@@ -91,7 +91,7 @@ var confined = map[string]struct {
 	"github.com/minio/minio-go": {packages: []string{"backup/store", "e2e/harness/seaweedfs"}, tests: true},
 	"go.etcd.io/raft":           {},
 	"github.com/hanwen/go-fuse": {packages: []string{"e2e/faults/syncfs"}},
-	"github.com/jackc/pgx":      {packages: []string{"fence/fencepgx", "e2e/fencing", "e2e/fencing/writer"}},
+	"github.com/jackc/pgx":      {packages: []string{"fence/fencepgx", "e2e/fencing", "e2e/fencing/writer", "examples/fencing"}},
 	"github.com/stretchr":       {},
 }
 
