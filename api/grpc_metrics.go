@@ -39,7 +39,7 @@ func newGRPCMetrics(registry prometheus.Registerer, extensive bool) (*grpcMetric
 	}
 	if extensive {
 		m.seconds = prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "grpc_server_handling_seconds", Help: "Duration of gRPC calls in seconds.",
+			Name: "grpc_server_handling_seconds", Help: "Duration of gRPC calls in seconds; only with --metrics extensive.",
 		}, labels)
 		errs = append(errs, registry.Register(m.seconds))
 	}

@@ -73,13 +73,13 @@ func newHealthChecks(node checkedNode, c *Config) (*healthChecks, error) {
 		timeout: c.RequestTimeout,
 		log:     c.Log,
 		success: prometheus.NewCounter(prometheus.CounterOpts(
-			name("health_success", "The total number of successful health checks"))),
+			name("health_success", "Successful checks at /health."))),
 		failure: prometheus.NewCounter(prometheus.CounterOpts(
-			name("health_failures", "The total number of failed health checks"))),
+			name("health_failures", "Failed checks at /health."))),
 		last: prometheus.NewGaugeVec(prometheus.GaugeOpts(
-			name("healthcheck", "The result of each kind of healthcheck.")), []string{"type", "name"}),
+			name("healthcheck", "Latest result of each check at /livez and /readyz.")), []string{"type", "name"}),
 		total: prometheus.NewCounterVec(prometheus.CounterOpts(
-			name("healthchecks_total", "The total number of each kind of healthcheck.")),
+			name("healthchecks_total", "Checks at /livez and /readyz, by result.")),
 			[]string{"type", "name", "status"}),
 	}
 	for _, m := range []prometheus.Collector{h.success, h.failure, h.last, h.total} {

@@ -31,7 +31,7 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 		return prometheus.NewGaugeFunc(o, func() float64 { return 1 })
 	}
 	return []prometheus.Collector{
-		gauge("server", "has_leader", "Whether there is a leader: 1 or 0.",
+		gauge("server", "has_leader", "Whether the system shard has a leader: 1 or 0.",
 			func() float64 { return truth(c.Cluster.Leader() != 0) }),
 		gauge("server", "is_leader", "Whether this node leads the system shard: 1 or 0.",
 			func() float64 { return truth(c.Cluster.Leader() == c.Cluster.MemberID()) }),
@@ -40,13 +40,13 @@ func nodeMetrics(c *Config) []prometheus.Collector {
 		prometheus.NewCounterFunc(prometheus.CounterOpts(
 			options("server", "leader_changes_seen_total", "System shard leader changes seen by this process.")),
 			func() float64 { return float64(c.Cluster.Term() - first + 1) }),
-		gauge("server", "quota_backend_bytes", "Storage quota in bytes.",
+		gauge("server", "quota_backend_bytes", "Storage quota in bytes; negative if unlimited.",
 			func() float64 { return float64(c.Keyspace.Limits.QuotaBytes) }),
-		info("server", "id", "The node's id, in hexadecimal.", "server_id", strconv.FormatUint(c.Cluster.MemberID(), 16)),
+		info("server", "id", "The node's ID, in hexadecimal.", "server_id", strconv.FormatUint(c.Cluster.MemberID(), 16)),
 		info("server", "version", "The version of etcd whose API is served.", "server_version", ServerVersion),
 		info("server", "go_version", "The version of Go.", "server_go_version", runtime.Version()),
 		info("cluster", "version", "The etcd API version of the cluster.", "cluster_version", clusterVersionShort),
-		gauge("mvcc", "db_total_size_in_bytes", "Logical size of all retained versions, in bytes.",
+		gauge("mvcc", "db_total_size_in_bytes", "Logical size of retained versions and leases, which counts toward the quota.",
 			func() float64 { return float64(c.Router.DBSize()) }),
 		gauge("mvcc", "db_total_size_in_use_in_bytes", "The same as the total size, which has no free pages.",
 			func() float64 { return float64(c.Router.DBSize()) }),
@@ -137,7 +137,7 @@ type clientMetrics struct {
 func newClientMetrics() *clientMetrics {
 	return &clientMetrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts(
-			options("server", "client_requests_total", "Requests by client version.")),
+			options("server", "client_requests_total", "Requests by client version; versions after the first 32 count as other.")),
 			[]string{"type", "client_api_version"}),
 		known: make(map[string]bool),
 	}

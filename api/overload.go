@@ -85,7 +85,7 @@ func (m budgetMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("latchkey_budget_"+name, help, []string{"budget"}, nil), kind, value, u.Name)
 		}
 		send("limit", "Size of a budget, in its unit.", prometheus.GaugeValue, float64(u.Limit))
-		send("used", "Part of a budget that is in use.", prometheus.GaugeValue, float64(u.Used))
+		send("used", "Part of a budget that is in use. Renewals and releases can exceed the limit.", prometheus.GaugeValue, float64(u.Used))
 		send("waiting", "Calls that wait for a budget.", prometheus.GaugeValue, float64(u.Waiting))
 		send("waits_total", "Calls that found no room in a budget.", prometheus.CounterValue, float64(u.Waits))
 		send("wait_seconds_total", "Time that calls have waited for a budget.", prometheus.CounterValue, u.Waited.Seconds())

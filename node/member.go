@@ -71,7 +71,7 @@ func (n *Node) openHosts(*Options) error {
 	if err := n.member.Open(n.mesh); err != nil {
 		return err
 	}
-	n.metrics.Gauge("peer_detours", "Peers that this node reaches through other members because the direct link is down.",
+	n.metrics.Gauge("peer_detours", "Peers that this node reaches through other members because the direct link is down or slow.",
 		func() float64 { return float64(n.member.Detours()) })
 	return n.dir.Finish()
 }

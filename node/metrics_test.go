@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"math"
@@ -155,6 +156,39 @@ func measured(t *testing.T, n *Node) map[string]float64 {
 	return sums
 }
 
+var update = flag.Bool("update", false, "regenerate the table of node metrics in docs/reference/metrics.md")
+
+// checkMetricsTable compares the generated table of the page with the help texts of a node's /metrics.
+func checkMetricsTable(t *testing.T, exposition string) {
+	t.Helper()
+	const (
+		path    = "../docs/reference/metrics.md"
+		command = "go test ./node -run MetricsPage -update"
+		marker  = "<!-- This table is generated from the metrics' help texts: " + command + " -->\n"
+		next    = "\n## Peer metrics"
+	)
+	var table strings.Builder
+	table.WriteString("\n| Name | Description |\n|---|---|\n")
+	for _, m := range regexp.MustCompile(`(?m)^# HELP ((?:etcd|grpc|latchkey|os_fd)_\w+) (.*)$`).FindAllStringSubmatch(exposition, -1) {
+		fmt.Fprintf(&table, "| `%s` | %s |\n", m[1], m[2])
+	}
+	// Not every system has this one, but etcd's dashboards read it.
+	table.WriteString("| `process_resident_memory_bytes` | Resident memory. |\n")
+
+	page, err := os.ReadFile(path)
+	check(t, err)
+	before, rest, _ := strings.Cut(string(page), marker)
+	_, after, found := strings.Cut(rest, next)
+	switch want := before + marker + table.String() + next + after; {
+	case !found:
+		t.Fatalf("docs/reference/metrics.md lacks %q or the heading after it", marker)
+	case *update:
+		check(t, os.WriteFile(path, []byte(want), 0o644))
+	case string(page) != want:
+		t.Errorf("docs/reference/metrics.md is stale; run %s", command)
+	}
+}
+
 // TestMetricsPage checks that docs/reference/metrics.md is true, and speaks of every name that
 // etcd's dashboards read: each is served, or listed with the reason.
 func TestMetricsPage(t *testing.T) {
@@ -163,6 +197,7 @@ func TestMetricsPage(t *testing.T) {
 	n.must(err)
 	n.get("/readyz")
 	page := n.get("/metrics")
+	checkMetricsTable(t, page)
 	has := func(name string) bool { return strings.Contains(page, "\n# TYPE "+name+" ") }
 	served, between, missing := listed(t)
 	for _, name := range served {
@@ -179,11 +214,6 @@ func TestMetricsPage(t *testing.T) {
 	for _, name := range dashboards {
 		if !slices.Contains(slices.Concat(served, between, missing), name) {
 			t.Errorf("the page says nothing of %s", name)
-		}
-	}
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE ((?:etcd|grpc|latchkey|os_fd)_\w+) `).FindAllStringSubmatch(page, -1) {
-		if !slices.Contains(served, m[1]) {
-			t.Errorf("the page does not list %s", m[1])
 		}
 	}
 }

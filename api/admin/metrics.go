@@ -20,12 +20,12 @@ var (
 	writesMetric   = perShard("writes_total", "Puts, deletes and ends of leases with keys that this node's replica has applied.")
 	readsMetric    = perShard("reads_total", "Range reads of this node's replica, including those inside writes.")
 	leaderMetric   = perShard("is_leader", "1 if this node leads the shard.")
-	reshardsMetric = prometheus.NewDesc("latchkey_shard_reshards_total", "Splits and merges in the cluster, by outcome.", []string{"outcome"}, nil)
+	reshardsMetric = prometheus.NewDesc("latchkey_shard_reshards_total", "Splits and merges in the cluster, by outcome: committed or aborted.", []string{"outcome"}, nil)
 	runningMetric  = prometheus.NewDesc("latchkey_shard_reshard_running", "1 while a split or merge is running in the cluster.", nil, nil)
 	replicasMetric = prometheus.NewDesc("latchkey_placement_replicas", "Data shards that this node has a replica of.", nil, nil)
-	underMetric    = prometheus.NewDesc("latchkey_placement_under_replicated_shards", "Shards with too few replicas on nodes that are up.", nil, nil)
+	underMetric    = prometheus.NewDesc("latchkey_placement_under_replicated_shards", "Shards with too few voters on nodes that are up; aggregate with max.", nil, nil)
 	movingMetric   = prometheus.NewDesc("latchkey_placement_moves_running", "Replica moves that are running in the cluster.", nil, nil)
-	movesMetric    = prometheus.NewDesc("latchkey_placement_moves_total", "Replica moves in the cluster, by outcome.", []string{"outcome"}, nil)
+	movesMetric    = prometheus.NewDesc("latchkey_placement_moves_total", "Replica moves in the cluster, by outcome: finished or cancelled.", []string{"outcome"}, nil)
 )
 
 // Describe implements prometheus.Collector.

@@ -17,7 +17,7 @@ func (m *Metrics) FollowDisk(of *member.Member, state *pebble.DB, space *diskspa
 		func() float64 { return float64(state.Metrics().DiskSpaceUsage()) })
 	m.Gauge("disk_temporary_bytes", "Size of the temporary files in the data directory.",
 		func() float64 { return float64(space.Temporary()) })
-	m.Gauge("disk_space_level", "0 with enough free disk space, 1 below the reserve, 2 below half of it.",
+	m.Gauge("disk_space_level", "0 with enough free disk space, 1 if the node is short of space, 2 if its disk is full.",
 		func() float64 { return float64(min(space.Level(), diskspace.Full)) })
 	m.Gauge("shards_out_of_space", "Shards that reject puts and lease grants because they have no quorum with enough disk space.",
 		func() float64 {

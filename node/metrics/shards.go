@@ -68,7 +68,7 @@ func (m *Metrics) followShards(cluster *system.Cluster, local *placement.Replica
 			}
 			return float64(led)
 		}),
-		ownGauge("replicas_without_vote", "Non-voting replicas on this node, including the system shard's.",
+		ownGauge("replicas_without_vote", "Non-voting replicas on this node, except one that lacks a vote only because of --system-voters.",
 			groups(withoutVote(cluster))),
 		ownGauge("cluster_version", "The highest data format version that every node supports.",
 			func() float64 { return float64(cluster.State().Cluster.Version) }),
