@@ -36,21 +36,24 @@ type tokenClients struct {
 	addr             string
 	etcd             *clientv3.Client
 	latchkey, recipe string
+	// npmPackage is the folder of the compiled TypeScript client.
+	npmPackage string
 	// tools contains etcdctl, and dir the recipe's write-ledger.
 	tools, dir string
 }
 
 // tokenRows are the rows of the table "Getting the token".
 var tokenRows = map[string]func(*tokenClients, context.Context) (int64, error){
-	"[Lock API](../reference/lock-api.md) | `fencing_token`":                                         (*tokenClients).lockAPI,
-	"[Go client](go.md) | `grant.Token()`":                                                           (*tokenClients).goClient,
-	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":                    (*tokenClients).pythonDecorator,
-	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                             (*tokenClients).python,
-	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                                     (*tokenClients).java,
-	"[`latchkey lock`](../reference/cli.md) | `LATCHKEY_FENCING_TOKEN` in the command's environment": (*tokenClients).latchkeyLock,
-	"[`etcdctl lock`](#etcdctl-lock) | `CreateRevision` of the key in `ETCD_LOCK_KEY`":               (*tokenClients).etcdctlLock,
-	"`concurrency.Mutex` | `CreateRevision` of `mutex.Key()`, read once after `Lock`":                (*tokenClients).mutex,
-	"`concurrency.Election` | `election.Rev()`":                                                      (*tokenClients).election,
+	"[Lock API](../reference/lock-api.md) | `fencing_token`":                                          (*tokenClients).lockAPI,
+	"[Go client](go.md) | `grant.Token()`":                                                            (*tokenClients).goClient,
+	"[Python decorator](python.md#decorators) | `latchkey.current_grant().token`":                     (*tokenClients).pythonDecorator,
+	"[Python client](python.md#fencing-with-postgresql) | `grant.token`":                              (*tokenClients).python,
+	"[Java client](java.md#fencing-with-jdbc) | `grant.token()`":                                      (*tokenClients).java,
+	"[TypeScript client](typescript.md#fencing-with-postgresql) | `token` in the function's argument": (*tokenClients).typeScript,
+	"[`latchkey lock`](../reference/cli.md) | `LATCHKEY_FENCING_TOKEN` in the command's environment":  (*tokenClients).latchkeyLock,
+	"[`etcdctl lock`](#etcdctl-lock) | `CreateRevision` of the key in `ETCD_LOCK_KEY`":                (*tokenClients).etcdctlLock,
+	"`concurrency.Mutex` | `CreateRevision` of `mutex.Key()`, read once after `Lock`":                 (*tokenClients).mutex,
+	"`concurrency.Election` | `election.Rev()`":                                                       (*tokenClients).election,
 }
 
 func TestEveryTokenRowIsTested(t *testing.T) {
@@ -138,6 +141,9 @@ func newTokenClients(t *testing.T) *tokenClients {
 	if c.tools, err = harness.Etcdctl(); err != nil {
 		t.Fatal(err)
 	}
+	if c.npmPackage, err = harness.TypeScript(); err != nil {
+		t.Fatal(err)
+	}
 	writeScript(t, filepath.Join(c.dir, "write-ledger"), `echo "$1"`)
 	return c
 }
@@ -215,6 +221,14 @@ func (c *tokenClients) java(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	return printedToken(exec.CommandContext(ctx, java[0], append(java[1:], c.addr, ledger)...))
+}
+
+func (c *tokenClients) typeScript(ctx context.Context) (int64, error) {
+	cmd := exec.CommandContext(ctx, "node", "--input-type=module", "-e", `import { Client } from "latchkey-client";
+const [, endpoints, name] = process.argv;
+await new Client({ endpoints }).withLock(name, { ttlMs: 60_000 }, async ({ token }) => console.log(String(token)));`, c.addr, ledger)
+	cmd.Dir = c.npmPackage // a package can import itself by name
+	return printedToken(cmd)
 }
 
 func (c *tokenClients) lockAPI(ctx context.Context) (int64, error) {
