@@ -7,7 +7,21 @@
 // Each argument names a server command that accepts etcd's flags, and {} expands to the split keys. Without arguments,
 // calls builds etcd and Latchkey. All servers run at the same time and get the same requests, one server after the other.
 // The table has medians of the rounds, ratios to the first server, and the growth from a row's small size to ten times
-// that. See bench/README.md.
+// that.
+//
+// The rows cover etcd's services over gRPC and JSON, the lock API over gRPC, HTTP and the lock stream, and the admin reads.
+// Calls that move data or leaders between nodes have no row. Most rows have one client. Ratios above 1.3 and growth above
+// 15 are bold. The two rows *-bytes-per-key report memory instead of time. A run takes about five minutes.
+//
+//	-only      selects rows, and '?' lists them. A suffix such as .json names the interface
+//	-size      the keys of the small store. Lists of locks have a tenth as many. The sizes of requests are fixed
+//	-shards    the columns of a server with {}. The rows shards-* use the column with the most shards, but have 16 and 160
+//	-nodes     the nodes of each server. All calls go to the first one, and the CPU time is that of all
+//	-profiles  repeats each row for a CPU profile, which includes the row's preparation
+//
+// The default samples are short and can miss garbage collections, so confirm a figure with -for 500ms. Large calls, such
+// as compact, include the background work that follows them. If a response is wrong, the cell stays empty and the exit
+// status is 2.
 package main
 
 import (

@@ -11,6 +11,8 @@
 //	          and a release with http.client.
 //	run       the CPU time of "lock NAME -- true" with all its processes. The reference is etcdctl.
 //	hand-off  the time from the end of the holder's command to the start of the waiter's. The reference is etcdctl.
+//
+// The command needs etcdctl, and a python3 that has h11. To skip one of the two parts, pass an empty -etcdctl or -python.
 package main
 
 import (

@@ -17,6 +17,27 @@
 //	cycles/s     the rate in each second after the disturbance
 //
 // The line "idle" has the cores that all servers and the fleet use before the first cycle.
+//
+// By default, 4,000 services with 30 s sessions run 400 cycles per second. That takes about four minutes, and needs
+// `ulimit -n` above 16,000. The disturbances are:
+//
+//	pause-one, pause-leader, pause-all  a follower, the leader or all nodes pause for 3 s
+//	surge                               ten times the load for 3 s
+//	kill-leader                         the leader is killed, and started 3 s later
+//	restart                             each node restarts when the previous one has been healthy for -gap
+//
+// A line after recovery=never includes the earlier damage. -give-up 100 ends the run with an error once a disturbance has
+// cost 100 locks.
+//
+// By default, a service passes a clientv3 client with a Password to client.New. With -library dial it calls client.Dial.
+// A real fleet is older than the TTL of its auth tokens. To measure that, give the server a token TTL below -warmup:
+//
+//	go run ./bench/fleet -library dial -tls -users 1 -warmup 20s -disturb restart -gap 20s /tmp/latchkey --auth-token-ttl 15
+//
+// All services run in one process, which shares the cores with the nodes. If the TLS handshakes of a restart saturate them,
+// renewals wait among tens of thousands of runnable goroutines. Clients whose leases are about to end dial again, and services
+// that lose their holds start over. Both add load, so the losses vary widely between runs. To provoke that on a fast machine,
+// run the command under `taskset -c 0`.
 package main
 
 import (

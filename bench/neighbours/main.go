@@ -5,6 +5,13 @@
 //
 // Each line of the output has the victim's lost sessions, failed calls and longest gap between two cycles of a
 // session, the highest peak memory of a node, the nodes' CPU time, and the outcomes of the neighbour's calls.
+//
+// Each case runs on one node and on three, where Latchkey has four shards. Servers get 2,048 files and GOMEMLIMIT=819MiB,
+// the soft limit that Latchkey sets in a 1 GiB container. Latchkey's budgets are those of that container too, and -memory
+// sets another limit. A run stops if a node exceeds 3 GiB.
+//
+// -cases selects neighbours. To measure how their cost grows, compare the CPU time with that of -percent 10, less that of
+// the case none. Pass -sessions 0 in these runs, so that the CPU time does not include the victim's lock cycles.
 package main
 
 import (

@@ -10,11 +10,19 @@
 // caused by load alone. With -ways start,restart, it measures the time until all nodes are healthy,
 // at their first start and after all were killed.
 //
-// With -ways cut-link,slow-disk, which need root, one link of the leader is cut or its fsyncs are delayed.
-// The command then also reports the time until latency is normal again.
-//
 // For each fault and server, the output has the median, the 90th percentile, the number of
 // affected clients, and the ratio to the first server.
+//
+// Two further -ways leave every node running. They need root and the system tools in docs/design/testing.md:
+//
+//	cut-link   cuts the link between the system leader and a data shard's leader for 8 s. If no other node leads a shard,
+//	           as in etcd, it cuts the link to a follower. The median and the percentile are those of the longest gap
+//	slow-disk  adds 700 ms to each fsync of the leader, or with several shards of the system leader, for 13 s.
+//	           The median and the percentile are those of the time until latency is normal
+//
+// For both, "normal" is the median time until every write, through any node, succeeds within 350 ms. "unrecovered" counts
+// the rounds with a slow or failed write in the last two seconds. Their times are lower bounds; -observe prolongs the fault.
+// In etcd, writes through the follower behind a cut link fail for as long as the cut lasts, while the other nodes serve.
 package main
 
 import (

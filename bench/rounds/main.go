@@ -12,6 +12,46 @@
 //
 // It prints Markdown tables of medians and per-round ratios to the first server, omitting
 // an interrupted round. See bench/README.md.
+//
+// # Workloads
+//
+// summary-* has the headline workloads, each on a fresh cluster. summary-client runs five times as long as -for, and
+// summary-put twice as long, because short runs of these end before the store compacts or has all its keys.
+//
+// If a lock-cycle workload has a column with several shards, each session chooses among 32 locks all over the keyspace
+// (bench -scatter). Sharded clusters then warm up for at least ten seconds, so that the sessions have registered with most
+// shards.
+//
+// stream-secure is stream-2048 with TLS for clients and peers, and a user who may only access the benchmark's prefix.
+//
+// shards-* compares 16 shards with etcd on one cluster per round. Before it measures, rounds waits until the leaders are
+// spread evenly. If the command has --preferred-leaders=node=n1, it waits until that node leads all shards. The nodes are
+// named n1, n2 and so on. Spreading starts after ten election timeouts, so --election-timeout 500 shortens the wait.
+//
+// The HTTP waiters workload needs `ulimit -n` above 10,000. heartbeat includes compactions only with -warmup 10s -for 20s
+// or more.
+//
+// # Production settings
+//
+// production-* runs the load of stream-2048 on three nodes with four shards, and prints each rate's ratio to
+// production-plain. A server that counts its calls on lock streams also gets a row with the share that ran in call groups,
+// and the main reasons why the others did not. Every row fails unless each shard applies at least 1/16 of the writes, and
+// unless its setting has taken effect:
+//
+//	tls      TLS for clients and peers. The clients must connect with TLS, and all peer URLs must use it
+//	user     a user who may only access the locks' prefix. Its read of another key must be denied
+//	quota    an enforced quota on that prefix's bytes, keys and write rate. It must count writes and reject none
+//	tracing  1% of the calls go to an OTLP collector in rounds. It must have spans for about 1% of the acquires
+//	all      all four
+//
+// # Profiles
+//
+// -profiles DIR profiles each node that rounds starts, from the end of the warm-up. It skips idle and open-loop-*.
+// Profiling costs CPU time, so take figures from another run. This merges all nodes and rounds of one workload and server:
+//
+//	go tool pprof -top /tmp/profiles/production-all.latchkey.*.pprof
+//
+// To include the kernel and the Go runtime's own threads, use `perf record -g -p PID`.
 package main
 
 import (

@@ -7,7 +7,6 @@
 // All nodes share one machine, so each gets a cgroup with the same small CPU cap, in place of a machine of its own.
 // A row is a cluster that clients saturate with lock cycles. Its reference is three Latchkey nodes with one shard,
 // which run the same workload at the same time. They use the row's binary, or for etcd the first one of -latchkey.
-// bench/README.md lists the rows and workloads.
 //
 // The command prints each sample to standard error, and at the end a Markdown table of medians over alternating rounds:
 //
@@ -20,6 +19,51 @@
 //	Errors      the failed cycles of the row and its reference, in all rounds together
 //
 // With -latency there are no caps and no reference, and a few clients run one cycle at a time each.
+// By default it then runs mutex and client on the rows three and nine, with 1, 9 and 63 clients, and needs no root.
+//
+// The caps need Linux, and permission to create cgroups with the CPU controller, which usually means root. Both cgroup
+// versions work, and -cgroup names another parent for them. The command removes its nodes and cgroups when it ends, unless
+// it gets SIGKILL. A full run takes about eight minutes.
+//
+// # Rows
+//
+//	nine            nine nodes with three shards. By default it runs all workloads, and the other rows only mutex
+//	nine-unsharded  nine nodes with one shard
+//	six             six nodes with two shards
+//	etcd            nine etcd nodes
+//	separate        three separate clusters like the reference, which shows perfect scaling
+//	three           a cluster like the reference, which shows the noise. It runs only if you name it
+//	etcd-three      three etcd nodes. It runs only if you name it
+//
+// Latchkey clusters of over three nodes have a replication factor of 3, and three voters in the system shard. nine:9 gives
+// a row nine shards, and nine:9@old runs it only with the binary named old. The nodes inherit the command's environment.
+//
+// # Workloads
+//
+// Each client has one session. The clients are part of the command, so -latchkey changes only the servers.
+//
+//	mutex     concurrency.Mutex: 128 goroutines per node, on 8 clients per cluster that call all nodes in turn
+//	client    the Go client: 256 goroutines and 2 clients per node
+//	routing   the same with routing. The reference runs without routing
+//	services  concurrency.Mutex with a connection per service: 128 goroutines and clients per node
+//
+// # Method
+//
+// Three details make the ratios meaningful:
+//
+//   - A machine's speed can drift by a third within seconds, so the reference runs at the same time as each row.
+//   - The nodes run under SCHED_BATCH, because separate machines do not preempt each other at every message.
+//   - The CPU time of an idle node is added to the cap, because the cap does not slow heartbeats.
+//
+// Single samples still vary by 20%, so compare medians. A cycle waits for seconds in a saturated cluster, so a shorter -for
+// or -warmup distorts the ratios. If the table reports an overloaded machine, stop other work, or lower -cap.
+//
+// -profiles DIR writes a CPU profile of each node and sample, named BINARY.ROW.WORK.ROUND.NODE.pprof. The reference's files
+// begin with "reference.".
+//
+// The simulator counts the messages and bytes that the busiest node handles per operation, with up to 24 nodes:
+//
+//	go test -tags integration,soak -cpu 2 -v ./internal/test/sim -run TestTraffic
 package main
 
 import (
