@@ -27,7 +27,7 @@ const (
 var errTooManyLifts = fmt.Errorf("%w: the minimum holds of %d failed acquires have yet to be lifted", ErrUnavailable, maxLifts)
 
 // lift revokes the lease of an ended session, and then deletes the hold keys that no caller has received. It outlasts
-// an outage of any length, as those keys do. See docs/design/minimum-hold.md.
+// an outage of any length, as those keys do. See docs/design/clients.md#minimum-hold.
 type lift struct {
 	s     *Session
 	slots []*slot

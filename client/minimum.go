@@ -15,7 +15,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
-// minimum is the server's part in a grant's HoldAtLeast. See docs/design/minimum-hold.md.
+// minimum is the server's part in a grant's HoldAtLeast. See docs/design/clients.md#minimum-hold.
 type minimum struct {
 	// started is set if the server keeps the minimum.
 	started bool

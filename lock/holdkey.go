@@ -12,7 +12,7 @@ import (
 )
 
 // A hold key keeps an entry's position for its minimum hold. It is reserved while it is on the entry's lease, and
-// started once it is on a countdown. See docs/design/minimum-hold.md.
+// started once it is on a countdown. See docs/design/locks.md#minimum-hold.
 
 // A hold key is the entry's key, holdInfix and holdIDLength random characters. It sorts after the lock-delay key.
 // The clients find their hold keys by holdInfix, so it cannot change.

@@ -10,7 +10,7 @@ import (
 )
 
 // An inherited entry dates from before a restore or rollback. Other clients may have had higher tokens since, so no
-// acquire returns its token. Its holder may still be working, so no acquire ends it. See docs/design/rollback.md.
+// acquire returns its token. Its holder may still be working, so no acquire ends it. See docs/design/restore.md#fencing-tokens.
 
 // ErrInherited is returned if the caller's session has an entry from before a restore, which would never expire by itself.
 var ErrInherited = errors.New("lock: the session's queue entry predates a restore")

@@ -27,7 +27,7 @@
 //	k | escaped key | ^revision | ^sub  ->  create, version, lease, value | tombstone
 //	h | revision | sub                  ->  key
 //	h | revision | sub | n              ->  length, key, length, key …
-//	a | …                               ->  the journal of short-lived keys (docs/design/journal.md)
+//	a | …                               ->  the journal of short-lived keys (docs/design/storage.md#journal)
 //	m | "applied"                       ->  revision, compaction, bytes added
 //	m | "swept"                         ->  physically compacted up to, bytes removed
 //	m | "base"                          ->  revision of the newest compacted change

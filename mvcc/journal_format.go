@@ -10,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// The journal stores short-lived keys in revision order; see docs/design/journal.md.
+// The journal stores short-lived keys in revision order; see docs/design/storage.md#journal.
 
 // The journal's storage keys have one sub-prefix for blocks and one for segment indexes.
 const (

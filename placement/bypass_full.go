@@ -21,7 +21,7 @@ func (s *Service) exhausted() bool {
 }
 
 // advance takes one round's step for a replica that is withdrawn, or whose disk is exhausted. It decides when the replica
-// pauses, resumes and returns. See docs/design/full-disks.md.
+// pauses, resumes and returns. See docs/design/disk-space.md#full-disks.
 func (b *bypasser) advance(r *raft.Replica, voters []uint64) {
 	id, leader, full := r.ShardID(), r.Leader(), b.exhausted()
 	report, _ := b.c.Board.Shard(id)

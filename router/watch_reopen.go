@@ -47,7 +47,7 @@ func (g *WatchGroup) follow() {
 		var from cursors
 		switch rollback := g.rt.layout.State.Cluster.Rollback.Revision; {
 		case rollback > max(w.options.Compacted, 0) && (w.feed != nil || w.merged != nil):
-			// After a rollback (docs/design/rollback.md) the client's cache may be from another history, so it must relist.
+			// After a rollback (docs/design/restore.md#fencing-tokens) the client's cache may be from another history, so it must relist.
 			g.Remove(id)
 			g.end(id, rollback)
 			continue

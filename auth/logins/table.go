@@ -1,5 +1,5 @@
 // Package logins holds the simple auth tokens that the system shard stores, and expires the unused ones.
-// See docs/design/auth-tokens.md.
+// See docs/design/auth.md#simple-tokens.
 //
 // This package is not a public API.
 package logins

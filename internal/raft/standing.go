@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft/transport"
 )
 
-// Poll is a starting node's request for the Standing of a replica. See docs/design/elections.md.
+// Poll is a starting node's request for the Standing of a replica. See docs/design/leadership.md#early-elections.
 type Poll struct {
 	ShardID uint64
 	// Nominate, unless 0, asks the replica to campaign. It is the highest term among an idle majority of the voters.

@@ -9,7 +9,7 @@ import (
 )
 
 // A host's shards propose in turns, so that their commands share entries, fsyncs and oracle requests. This file decides
-// when a turn starts, which affects only performance. See docs/design/turns.md.
+// when a turn starts, which affects only performance. See docs/design/replication.md#turns.
 
 // maxTurnGap is the longest time from the start of a turn until the next may start.
 const maxTurnGap = 3 * time.Millisecond

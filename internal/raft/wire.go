@@ -81,7 +81,7 @@ func (h *Host) bypassesSnapshot(m raftpb.Message) bool {
 	return true
 }
 
-// Pause stops the growth of some shards' followers, and resumes all others (docs/design/full-disks.md). A paused follower
+// Pause stops the growth of some shards' followers, and resumes all others (docs/design/disk-space.md#full-disks). A paused follower
 // receives no entries or snapshots, and its leader treats it as down. It still knows its leader, votes and can be elected.
 // The shards need not be running yet. The map must not be changed afterwards.
 func (h *Host) Pause(shards map[uint64]bool) { h.transport.Pause(shards) }

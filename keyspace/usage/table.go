@@ -1,4 +1,22 @@
-// Package usage ranks prefixes and users by stored bytes and recent writes, in fixed memory. See docs/design/usage.md.
+// Package usage ranks prefixes and users by stored bytes and recent writes, in fixed memory.
+//
+// It must work in a full store, so it writes nothing. Clients choose how many names there are, so all counting uses fixed
+// tables, whose sets are Space-Saving summaries. A name's figures start when it enters its set, so they are lower bounds
+// after an eviction.
+//
+// The gateway counts each completed write by user, and by prefix for a key's first four segments. A segment ends with "/"
+// or ":", or after 96 bytes. The counts stay in memory for a day. Bytes are those of the request, so they omit a value that
+// ignore_value keeps. A range delete counts at its start key, and a failed comparison as one write without bytes.
+//
+// For sizes, the gateway has one replica of each shard, preferably the leader, scan its current keys, stored versions and
+// journal. A node runs one scan at a time, which works for a quarter of the time and ends with its call. A scan pins
+// nothing between its steps, so compaction proceeds, and the result is not a snapshot. In an idle store that has finished
+// its physical compaction, live and historical bytes add up to the size that the quota limits.
+//
+// A suggested split key is the one that the shard's leader reports (docs/design/placement.md#split-keys). Without automatic
+// sharding, a leader samples only a shard that takes a quarter of --split-load.
+//
+// A warning names each node whose writes are missing, and each shard that no replica has scanned in time.
 //
 // This package is not a public API.
 package usage

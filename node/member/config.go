@@ -38,7 +38,7 @@ type Config struct {
 	// their identities, timing and transport. RaftDir returns a host's directory.
 	Storage raft.HostConfig
 	RaftDir func(host string) string
-	// MarkJournal durably marks the data directory as one that may hold a journal (docs/design/journal.md). The member
+	// MarkJournal durably marks the data directory as one that may hold a journal (docs/design/storage.md#journal). The member
 	// calls it before it starts its data replicas.
 	MarkJournal func() error
 	// Resolved must be deleted together with the state store.

@@ -1,5 +1,5 @@
 // Package rollback detects that a cluster has started on older data than its backups show, and raises its revision.
-// See docs/design/rollback.md.
+// See docs/design/restore.md#fencing-tokens.
 //
 // This package is not a public API.
 package rollback

@@ -17,7 +17,7 @@ const (
 )
 
 // Window lets a batch of writes grow while earlier ones are in flight, if the latency comes from queueing and not from
-// distance. The zero value is ready, and is safe for concurrent use. See docs/design/remote-batches.md.
+// distance. The zero value is ready, and is safe for concurrent use. See docs/design/remote-shards.md#batches.
 type Window struct {
 	// mu protects the fields below.
 	mu       sync.Mutex

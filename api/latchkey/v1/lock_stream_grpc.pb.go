@@ -26,7 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LockStream carries many lock calls on one stream. docs/reference/lock-stream.md describes the protocol.
+// LockStream carries many lock calls on one stream. docs/design/lock-stream.md describes the protocol.
 type LockStreamClient interface {
 	// Open runs calls concurrently and returns each result when it is ready. The first response is a
 	// heartbeat. When the stream breaks, its calls end as if their callers had disconnected.
@@ -58,7 +58,7 @@ type LockStream_OpenClient = grpc.BidiStreamingClient[CallBatch, ResultBatch]
 // All implementations must embed UnimplementedLockStreamServer
 // for forward compatibility.
 //
-// LockStream carries many lock calls on one stream. docs/reference/lock-stream.md describes the protocol.
+// LockStream carries many lock calls on one stream. docs/design/lock-stream.md describes the protocol.
 type LockStreamServer interface {
 	// Open runs calls concurrently and returns each result when it is ready. The first response is a
 	// heartbeat. When the stream breaks, its calls end as if their callers had disconnected.

@@ -2,7 +2,7 @@ package diskspace
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 
-// Level says how little space a node has left (docs/design/full-disks.md). Nodes exchange the values up to Full.
+// Level says how little space a node has left (docs/design/disk-space.md#full-disks). Nodes exchange the values up to Full.
 type Level uint32
 
 const (

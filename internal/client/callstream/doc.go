@@ -2,5 +2,5 @@
 // replaces streams. Its probes are reads and renewals. It never repeats an acquire or a removal, so its user sees every
 // attempt that can change a queue.
 //
-// See docs/reference/lock-stream.md and docs/design/lock-stream.md.
+// See docs/design/lock-stream.md.
 package callstream

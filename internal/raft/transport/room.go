@@ -7,7 +7,7 @@ import (
 )
 
 // roomFilter drops incoming entries that do not fit on the disk. The leader sends them again.
-// See docs/design/full-disks.md.
+// See docs/design/disk-space.md#full-disks.
 type roomFilter struct {
 	// admit is Config.AdmitEntries.
 	admit   func(size uint64) bool

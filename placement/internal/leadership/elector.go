@@ -28,7 +28,7 @@ type ElectorConfig struct {
 
 // Elector finds shards without a leader sooner than Raft's timers do, and starts their elections. Its evidence comes from
 // polls while the node starts (polls.go), and from the failure of a leader's node afterwards (failover.go). In both cases,
-// vacancy.candidates decides who campaigns. Its methods are safe for concurrent use. See docs/design/elections.md.
+// vacancy.candidates decides who campaigns. Its methods are safe for concurrent use. See docs/design/leadership.md#early-elections.
 type Elector struct {
 	c    ElectorConfig
 	life *lifetime.Lifetime
