@@ -145,6 +145,6 @@ function secureContext({ ca, cert, key }: TlsOptions): SecureContext {
     if (ca !== undefined) new X509Certificate(ca); // createSecureContext ignores an invalid CA
     return createSecureContext({ ca: bytes(ca), cert: bytes(cert), key: bytes(key) });
   } catch (error) {
-    throw new TypeError(`tls has an invalid certificate or key: ${describe(error)}`);
+    throw new TypeError(`tls has an invalid certificate or key: ${describe(error)}`, { cause: error });
   }
 }
