@@ -36,9 +36,10 @@ const (
 	listedValueBytes = 256
 )
 
-// locksService is the Locks service.
+// locksService is the Locks and Expiries services.
 type locksService struct {
 	latchkeyv1.UnsafeLocksServer
+	latchkeyv1.UnsafeExpiriesServer
 
 	locks    *lock.Service
 	streams  *streams
@@ -51,7 +52,10 @@ type locksService struct {
 	expiries *share.Share[struct{}, *latchkeyv1.ListExpiriesResponse]
 }
 
-var _ latchkeyv1.LocksServer = (*locksService)(nil)
+func (s *locksService) register(g grpc.ServiceRegistrar) {
+	latchkeyv1.RegisterLocksServer(g, s)
+	latchkeyv1.RegisterExpiriesServer(g, s)
+}
 
 // runLockCall runs a call that may block indefinitely, registers it so that Stop cancels it, and converts its error.
 func (s *locksService) runLockCall[Response any](ctx context.Context, call func(context.Context) (Response, error)) (resp Response, err error) {

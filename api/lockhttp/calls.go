@@ -146,7 +146,7 @@ func (h *Handler) expiries(_ http.ResponseWriter, r *http.Request, _ string) (in
 		return 0, nil, err
 	}
 	m := &latchkeyv1.ListExpiriesRequest{Prefix: query.Get("prefix"), LockKey: query.Get("lock_key"), Limit: limit}
-	resp, err := h.calls.ListExpiries(r.Context(), m)
+	resp, err := h.expiry.ListExpiries(r.Context(), m)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
@@ -34,6 +35,7 @@ type Handler struct {
 	Endpoints []Endpoint
 
 	calls  latchkeyv1.LocksClient
+	expiry latchkeyv1.ExpiriesClient
 	failed func(context.Context, http.Header)
 }
 
@@ -51,10 +53,10 @@ type Endpoint struct {
 	code func(error) int
 }
 
-// New returns the HTTP API for a client of the Locks service. If a route fails, the handler first calls failed with
-// the context of the request, so that it can add to the header of the response.
-func New(calls latchkeyv1.LocksClient, failed func(context.Context, http.Header)) *Handler {
-	h := &Handler{calls: calls, failed: failed}
+// New returns the HTTP API for a connection to the Locks and Expiries services. If a route fails, the handler first calls
+// failed with the context of the request, so that it can add to the header of the response.
+func New(conn grpc.ClientConnInterface, failed func(context.Context, http.Header)) *Handler {
+	h := &Handler{calls: latchkeyv1.NewLocksClient(conn), expiry: latchkeyv1.NewExpiriesClient(conn), failed: failed}
 	h.Endpoints = []Endpoint{
 		posted("locks/acquire", acquiredJSON{}, h.acquire),
 		posted("locks/renew", renewedJSON{}, h.renew),

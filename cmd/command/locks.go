@@ -28,10 +28,11 @@ type inspector struct {
 	reason    string
 	token     int64
 
-	locks latchkeyv1.LocksClient
-	kv    pb.KVClient
-	out   *printer
-	notes io.Writer
+	locks    latchkeyv1.LocksClient
+	expiries latchkeyv1.ExpiriesClient
+	kv       pb.KVClient
+	out      *printer
+	notes    io.Writer
 }
 
 func locksCommand(s Streams) *cobra.Command {
@@ -71,6 +72,7 @@ func (in *inspector) connected(s Streams, run func(context.Context, []string) er
 		}
 		defer func() { _ = etcd.Close() }()
 		in.locks, in.out = latchkeyv1.NewLocksClient(etcd.ActiveConnection()), newPrinter(s.Out, in.json)
+		in.expiries = latchkeyv1.NewExpiriesClient(etcd.ActiveConnection())
 		in.kv, in.notes = pb.NewKVClient(etcd.ActiveConnection()), s.Err
 		return errors.Join(withoutCode(run(cmd.Context(), args)), in.out.flush())
 	}

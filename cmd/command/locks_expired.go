@@ -29,7 +29,7 @@ func (in *inspector) expired(ctx context.Context, args []string) error {
 		r.Prefix = args[0]
 	}
 	resp, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
-		return in.locks.ListExpiries(ctx, r, anySize)
+		return in.expiries.ListExpiries(ctx, r, anySize)
 	})
 	if status.Code(err) == codes.Unimplemented {
 		return errNoExpiries

@@ -2675,7 +2675,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tEXCLUSIVE\x10\x01\x12\n" +
 	"\n" +
-	"\x06SHARED\x10\x022\xa9\a\n" +
+	"\x06SHARED\x10\x022\xd4\x06\n" +
 	"\x05Locks\x12D\n" +
 	"\aAcquire\x12\x1b.latchkey.v1.AcquireRequest\x1a\x1c.latchkey.v1.AcquireResponse\x12L\n" +
 	"\rAcquireStream\x12\x1b.latchkey.v1.AcquireRequest\x1a\x1c.latchkey.v1.AcquireProgress0\x01\x12>\n" +
@@ -2683,13 +2683,14 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\aRelease\x12\x1b.latchkey.v1.ReleaseRequest\x1a\x1c.latchkey.v1.ReleaseResponse\x12G\n" +
 	"\bValidate\x12\x1c.latchkey.v1.ValidateRequest\x1a\x1d.latchkey.v1.ValidateResponse\x121\n" +
 	"\x03Get\x12\x17.latchkey.v1.GetRequest\x1a\x11.latchkey.v1.Lock\x12;\n" +
-	"\x04List\x12\x18.latchkey.v1.ListRequest\x1a\x19.latchkey.v1.ListResponse\x12S\n" +
-	"\fListExpiries\x12 .latchkey.v1.ListExpiriesRequest\x1a!.latchkey.v1.ListExpiriesResponse\x12@\n" +
+	"\x04List\x12\x18.latchkey.v1.ListRequest\x1a\x19.latchkey.v1.ListResponse\x12@\n" +
 	"\x05Watch\x12\x19.latchkey.v1.WatchRequest\x1a\x1a.latchkey.v1.WatchResponse0\x01\x12S\n" +
 	"\fForceRelease\x12 .latchkey.v1.ForceReleaseRequest\x1a!.latchkey.v1.ForceReleaseResponse\x12D\n" +
 	"\vOpenSession\x12\x1f.latchkey.v1.OpenSessionRequest\x1a\x14.latchkey.v1.Session\x12F\n" +
 	"\fRenewSession\x12 .latchkey.v1.RenewSessionRequest\x1a\x14.latchkey.v1.Session\x12S\n" +
-	"\fCloseSession\x12 .latchkey.v1.CloseSessionRequest\x1a!.latchkey.v1.CloseSessionResponseB<Z:github.com/latchkey-db/latchkey/api/latchkey/v1;latchkeyv1b\x06proto3"
+	"\fCloseSession\x12 .latchkey.v1.CloseSessionRequest\x1a!.latchkey.v1.CloseSessionResponse2_\n" +
+	"\bExpiries\x12S\n" +
+	"\fListExpiries\x12 .latchkey.v1.ListExpiriesRequest\x1a!.latchkey.v1.ListExpiriesResponseB<Z:github.com/latchkey-db/latchkey/api/latchkey/v1;latchkeyv1b\x06proto3"
 
 var (
 	file_latchkey_v1_locks_proto_rawDescOnce sync.Once
@@ -2766,12 +2767,12 @@ var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	14, // 21: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
 	16, // 22: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
 	18, // 23: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
-	21, // 24: latchkey.v1.Locks.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
-	24, // 25: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
-	27, // 26: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
-	29, // 27: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
-	31, // 28: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
-	32, // 29: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
+	24, // 24: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
+	27, // 25: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
+	29, // 26: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
+	31, // 27: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
+	32, // 28: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
+	21, // 29: latchkey.v1.Expiries.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
 	3,  // 30: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
 	6,  // 31: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
 	11, // 32: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
@@ -2779,12 +2780,12 @@ var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	15, // 34: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
 	17, // 35: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
 	19, // 36: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
-	22, // 37: latchkey.v1.Locks.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
-	25, // 38: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
-	28, // 39: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
-	30, // 40: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
-	30, // 41: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
-	33, // 42: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
+	25, // 37: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
+	28, // 38: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
+	30, // 39: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
+	30, // 40: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
+	33, // 41: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
+	22, // 42: latchkey.v1.Expiries.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
 	30, // [30:43] is the sub-list for method output_type
 	17, // [17:30] is the sub-list for method input_type
 	17, // [17:17] is the sub-list for extension type_name
@@ -2811,7 +2812,7 @@ func file_latchkey_v1_locks_proto_init() {
 			NumEnums:      2,
 			NumMessages:   32,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_latchkey_v1_locks_proto_goTypes,
 		DependencyIndexes: file_latchkey_v1_locks_proto_depIdxs,

@@ -26,7 +26,6 @@ const (
 	Locks_Validate_FullMethodName      = "/latchkey.v1.Locks/Validate"
 	Locks_Get_FullMethodName           = "/latchkey.v1.Locks/Get"
 	Locks_List_FullMethodName          = "/latchkey.v1.Locks/List"
-	Locks_ListExpiries_FullMethodName  = "/latchkey.v1.Locks/ListExpiries"
 	Locks_Watch_FullMethodName         = "/latchkey.v1.Locks/Watch"
 	Locks_ForceRelease_FullMethodName  = "/latchkey.v1.Locks/ForceRelease"
 	Locks_OpenSession_FullMethodName   = "/latchkey.v1.Locks/OpenSession"
@@ -63,9 +62,6 @@ type LocksClient interface {
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (*Lock, error)
 	// List returns a page of the locks that are in use.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
-	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
-	// locks that the caller may read.
-	ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
@@ -165,16 +161,6 @@ func (c *locksClient) List(ctx context.Context, in *ListRequest, opts ...grpc.Ca
 	return out, nil
 }
 
-func (c *locksClient) ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListExpiriesResponse)
-	err := c.cc.Invoke(ctx, Locks_ListExpiries_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *locksClient) Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Locks_ServiceDesc.Streams[1], Locks_Watch_FullMethodName, cOpts...)
@@ -263,9 +249,6 @@ type LocksServer interface {
 	Get(context.Context, *GetRequest) (*Lock, error)
 	// List returns a page of the locks that are in use.
 	List(context.Context, *ListRequest) (*ListResponse, error)
-	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
-	// locks that the caller may read.
-	ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error)
 	// Watch streams a lock's events. The first message confirms that the watch has started.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	// ForceRelease removes a holder or a waiter, and lifts its lock delay and minimum hold.
@@ -306,9 +289,6 @@ func (UnimplementedLocksServer) Get(context.Context, *GetRequest) (*Lock, error)
 }
 func (UnimplementedLocksServer) List(context.Context, *ListRequest) (*ListResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
-}
-func (UnimplementedLocksServer) ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListExpiries not implemented")
 }
 func (UnimplementedLocksServer) Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -465,24 +445,6 @@ func _Locks_List_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Locks_ListExpiries_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListExpiriesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(LocksServer).ListExpiries(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Locks_ListExpiries_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(LocksServer).ListExpiries(ctx, req.(*ListExpiriesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Locks_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -598,10 +560,6 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Locks_List_Handler,
 		},
 		{
-			MethodName: "ListExpiries",
-			Handler:    _Locks_ListExpiries_Handler,
-		},
-		{
 			MethodName: "ForceRelease",
 			Handler:    _Locks_ForceRelease_Handler,
 		},
@@ -630,5 +588,115 @@ var Locks_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "latchkey/v1/locks.proto",
+}
+
+const (
+	Expiries_ListExpiries_FullMethodName = "/latchkey.v1.Expiries/ListExpiries"
+)
+
+// ExpiriesClient is the client API for Expiries service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Expiries reports the holders that have lost their locks. Authentication and errors are those of Locks.
+type ExpiriesClient interface {
+	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
+	// locks that the caller may read.
+	ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error)
+}
+
+type expiriesClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewExpiriesClient(cc grpc.ClientConnInterface) ExpiriesClient {
+	return &expiriesClient{cc}
+}
+
+func (c *expiriesClient) ListExpiries(ctx context.Context, in *ListExpiriesRequest, opts ...grpc.CallOption) (*ListExpiriesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListExpiriesResponse)
+	err := c.cc.Invoke(ctx, Expiries_ListExpiries_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// ExpiriesServer is the server API for Expiries service.
+// All implementations must embed UnimplementedExpiriesServer
+// for forward compatibility.
+//
+// Expiries reports the holders that have lost their locks. Authentication and errors are those of Locks.
+type ExpiriesServer interface {
+	// ListExpiries returns the holders whose leases have recently expired, newest first. It lists only
+	// locks that the caller may read.
+	ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error)
+	mustEmbedUnimplementedExpiriesServer()
+}
+
+// UnimplementedExpiriesServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedExpiriesServer struct{}
+
+func (UnimplementedExpiriesServer) ListExpiries(context.Context, *ListExpiriesRequest) (*ListExpiriesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListExpiries not implemented")
+}
+func (UnimplementedExpiriesServer) mustEmbedUnimplementedExpiriesServer() {}
+func (UnimplementedExpiriesServer) testEmbeddedByValue()                  {}
+
+// UnsafeExpiriesServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to ExpiriesServer will
+// result in compilation errors.
+type UnsafeExpiriesServer interface {
+	mustEmbedUnimplementedExpiriesServer()
+}
+
+func RegisterExpiriesServer(s grpc.ServiceRegistrar, srv ExpiriesServer) {
+	// If the following call panics, it indicates UnimplementedExpiriesServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Expiries_ServiceDesc, srv)
+}
+
+func _Expiries_ListExpiries_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListExpiriesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ExpiriesServer).ListExpiries(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Expiries_ListExpiries_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ExpiriesServer).ListExpiries(ctx, req.(*ListExpiriesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Expiries_ServiceDesc is the grpc.ServiceDesc for Expiries service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Expiries_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "latchkey.v1.Expiries",
+	HandlerType: (*ExpiriesServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ListExpiries",
+			Handler:    _Expiries_ListExpiries_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "latchkey/v1/locks.proto",
 }
