@@ -37,11 +37,12 @@
 //  4. Write the rest in one transaction that compares each mod revision. After a failed comparison or an unknown outcome,
 //     go to step 1.
 //
-// Apply stops if a compaction removes revisions that it has yet to replay, unless it has --ignore-compaction. It also stops
-// before the store passes 90% of its quota, so that NOSPACE does not block acquires. That needs a user who may call Status.
+// Apply stops if a compaction removes revisions that it has yet to replay, unless --ignore-compaction lets it replay only the
+// remaining history. It also stops before the store passes 90% of its quota, so that NOSPACE does not block acquires.
+// That needs a user who may call Status.
 //
 // A comparison cannot see a deletion. So if another client creates and deletes a key between steps 1 and 4, the key is
-// restored.
+// restored. That interval can include a timeout and a retry.
 //
 // Invariant: apply makes only the writes that plan has printed, and none replaces or deletes a version that is newer than
 // the plan. Attaching a lease creates a new version, so a key that got a lease after the plan is safe too.
