@@ -55,6 +55,7 @@ func newGateway(dial func(context.Context) (net.Conn, error), c *Config) (*gatew
 		}},
 	}
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, g.marshaler),
+		runtime.WithLegacyHeaderMatching(), // as in etcd, Grpc-Metadata- headers become metadata
 		runtime.WithMetadata(exchangeMetadata), runtime.WithErrorHandler(gatewayError), runtime.WithStreamErrorHandler(gatewayStreamError))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		pbgw.RegisterKVHandler, pbgw.RegisterWatchHandler, pbgw.RegisterLeaseHandler, pbgw.RegisterClusterHandler,

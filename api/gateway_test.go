@@ -506,3 +506,14 @@ func TestWebsocketMessagesAreBounded(t *testing.T) {
 		c.Close()
 	}
 }
+
+// As with etcd, a JSON client sends gRPC metadata in headers with a prefix.
+func TestGatewayForwardsMetadata(t *testing.T) {
+	r := start(t, nil)
+	w := newWeb(t, r)
+	r.leader.Store(0)
+	status, text := w.post("/v3/kv/range", `{"key":"aw=="}`, "Grpc-Metadata-Hasleader", "true")
+	if status != http.StatusServiceUnavailable || !strings.Contains(text, "etcdserver: no leader") {
+		t.Errorf("a read that requires a leader: %d %s", status, text)
+	}
+}
