@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -27,93 +26,66 @@ import (
 // that is alone, which grows.
 func TestOperations(t *testing.T) {
 	t.Parallel()
-	// Hosts are addresses of this machine that no other test has.
-	hosts := harness.FreeHosts(t)
-	host := func(i int) string { return fmt.Sprint(hosts, i) }
-	page := harness.OpenPage(t, "operate/cluster.md", "10.0.0.", hosts)
-	page.Include("operate/membership.md")
-	page.Include("operate/upgrading.md")
-	page.Include("operate/backup.md")
-	page.Include("operate/disasters.md")
-	// e2e/deploy, TestScalingPage and TestSecurityGuide cover the other blocks.
-	page.Only(func(block string) bool {
-		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-") && !strings.HasPrefix(block, "tls-")
-	})
-	node := func(i int) []string {
-		return []string{"name=n1", fmt.Sprint("name=n", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i)}
-	}
-	stops := make(map[int]func())
-	start := func(block string, replace ...string) {
-		for i := 1; i <= 3; i++ {
-			stops[i] = page.Start(block, append(node(i), replace...)...)
-		}
-	}
-	stop := func() {
-		for _, stop := range stops {
-			stop()
-		}
-	}
-	page.Run("token")
-	start("start")
-	if out := page.Run("ready"); strings.Count(out, "started") != 3 {
-		t.Errorf("members: %s", out)
-	}
-	c := harness.Dial(t, host(1)+":2379", host(2)+":2379", host(3)+":2379")
-	defer c.Close()
+	g := openGuide(t, "membership.md", "upgrading.md", "backup.md", "disasters.md")
+	// TestScalingPage runs the blocks for automatic membership, and e2e/deploy covers Helm's.
+	g.Only(func(block string) bool { return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-") })
+	nodes := g.startAll(unchanged)
+	c := g.dial(1, 2, 3)
 
-	undoes(t, page, c)
+	undoes(t, g.Page, c)
 	written := writeAlong(t, c)
 	restarts := 0
-	systemd(t, page.Bin, func() {
+	systemd(t, g.Bin, func() {
 		restarts++
-		stops[restarts]()
-		stops[restarts] = page.Start("start", node(restarts)...)
+		nodes[restarts].Stop()
+		nodes[restarts] = g.start(restarts)
 	})
 	for i := 1; i <= 3; i++ {
-		page.Run("restart", "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i))
+		g.RunAgain("check-stop", "n1", fmt.Sprint("n", i))
+		g.Run("restart", "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i))
 		if restarts != i {
 			t.Fatalf("%d restarts, want %d", restarts, i)
 		}
 	}
-	if out := page.Run("version"); strings.Count(out, host(1)) < 1 || !strings.Contains(out, "latchkey_cluster_version ") {
+	if out := g.Run("version"); !strings.Contains(out, g.hosts+"1") || !strings.Contains(out, "latchkey_cluster_version ") {
 		t.Errorf("versions: %s", out)
 	}
-	if out := page.Run("compact"); !strings.Contains(out, "compacted revision") {
+	if out := g.Run("compact"); !strings.Contains(out, "compacted revision") {
 		t.Errorf("compaction: %s", out)
 	}
-	stops[2]()
-	stops[3]()
-	members(t, page, host, node, page.Launch("start", node(2)...), page.Launch("start", node(3)...))
+	g.manageThrough(1)
+	members(t, g, nodes[2], nodes[3])
 	last := written()
-	page.Run("backup")
-	stops[1]()
+	g.Run("backup")
+	nodes[1].Stop()
 
-	page.Run("new-token")
-	for i := 1; i <= 3; i++ {
-		page.Run("restore", node(i)...)
+	g.Run("token")
+	restore := func(file, folder string, bump int64) int64 {
+		t.Helper()
+		dir := func(i int) string { return fmt.Sprintf("%s/n%d.latchkey", folder, i) }
+		for i := 1; i <= 3; i++ {
+			g.Run("restore", "name=n1 host=10.0.0.1", fmt.Sprintf("name=n%d host=10.0.0.%[1]d", i), "backup.db", file, "/var/lib/latchkey/data", dir(i))
+		}
+		for _, node := range g.startAll(func(i int) []string { return []string{"data-dir: " + dir(i), "initial-cluster-state: existing"} }) {
+			defer node.Stop()
+		}
+		return checkRestored(t, c, last, bump)
 	}
-	start("start-restored")
-	page.Run("ready")
-	rev := checkRestored(t, c, last, 1_000_000)
-	stop()
+	rev := restore("backup.db", "restored", 1_000_000)
 	// The directory that is left of the first cluster.
-	page.Run("recover", "n3.latchkey", "n1.latchkey")
-	for i := 1; i <= 3; i++ {
-		page.Run("restore", append(node(i), "backup.db", "recovered.db", "restored/", "recovered/")...)
-	}
-	start("start-restored", "restored/", "recovered/")
-	page.Run("ready")
-	checkRestored(t, c, last, 1_000_000_000)
-	stop()
-	page.Run("restore-one")
-	alone := page.Launch("start-one")
-	one := harness.Dial(t, host(1)+":2379")
+	g.Run("recover", "n3.latchkey", "n1.latchkey")
+	restore("recovered.db", "recovered", 1_000_000_000)
+
+	g.Run("restore-one")
+	alone := g.Launch("start", "--config-file /etc/latchkey/latchkey.yaml",
+		"--data-dir one.latchkey --listen-client-urls http://10.0.0.1:2379 --advertise-client-urls http://10.0.0.1:2379")
+	one := harness.Dial(t, g.hosts+"1:2379")
 	defer one.Close()
 	if now := checkRestored(t, one, last, 0); now <= rev {
 		t.Errorf("revision %d after the second restore of a backup, %d after the first", now, rev)
 	}
-	grows(t, page, alone, one)
-	page.AllRun()
+	grows(t, g, alone)
+	g.AllRun()
 }
 
 // undoes deletes a key and brings it back.
@@ -131,55 +103,40 @@ func undoes(t *testing.T, page *harness.Page, c *clientv3.Client) {
 
 // members runs the commands on members, on a cluster of three nodes of which two are replaced, one that runs and one that is
 // lost, and all but the first leave in the end.
-func members(t *testing.T, page *harness.Page, host func(i int) string, node func(i int) []string, second, third *harness.Started) {
+func members(t *testing.T, g *guide, second, third *harness.Started) {
 	t.Helper()
-	page.Run("ready")
-	// join adds a node by a block that adds the node as, starts it, and has it vote.
-	join := func(block string, i, as int) *harness.Started {
+	deleteData := func(i int) {
 		t.Helper()
-		var other []string
-		if i != as {
-			other = []string{fmt.Sprint("add n", as), fmt.Sprint("add n", i), fmt.Sprint("10.0.0.", as), fmt.Sprint("10.0.0.", i)}
+		if err := os.RemoveAll(filepath.Join(g.Dir, fmt.Sprintf("n%d.latchkey", i))); err != nil {
+			t.Fatal(err)
 		}
-		s := page.Launch("start-added", fourNodes, added(t, page.RunAgain(block, other...)),
-			"name=n4", fmt.Sprint("name=n", i), "host=10.0.0.4", fmt.Sprint("host=10.0.0.", i))
-		if block == "learner" {
-			page.RunAgain("promote")
-		}
-		page.Run("ready-added", "host=10.0.0.4", fmt.Sprint("host=10.0.0.", i))
-		return s
 	}
 	// removed has a node removed that runs.
 	removed := func(i int, s *harness.Started) {
 		t.Helper()
-		page.RunAgain("remove", "node-2", fmt.Sprint("n", i))
+		g.RunAgain("remove", "n3", fmt.Sprint("n", i))
 		var exit *exec.ExitError
 		if err := s.Wait(); !errors.As(err, &exit) || exit.ExitCode() != 1 {
 			t.Errorf("a node that was removed ended with %v", err)
 		}
-		if err := os.RemoveAll(filepath.Join(page.Dir, fmt.Sprintf("n%d.latchkey", i))); err != nil {
-			t.Fatal(err)
-		}
+		deleteData(i)
 	}
-	fourth := join("add", 4, 4)
+	fourth := g.add(4, false)
 	removed(3, third)
 
 	second.Kill()
-	if err := os.RemoveAll(filepath.Join(page.Dir, "n2.latchkey")); err != nil {
-		t.Fatal(err)
-	}
-	page.RunAgain("remove", "node-2", "n2")
-	second = join("add", 2, 4)
+	deleteData(2)
+	g.RunAgain("remove", "n3", "n2")
+	second = g.add(2, false)
 
-	removed(5, join("learner", 5, 5))
+	removed(5, g.add(5, true))
 
-	page.RunAgain("move")
+	g.certify(14)
+	g.RunAgain("move")
 	fourth.Stop()
-	fourth = page.Launch("start-moved")
-	page.Run("ready-added", "host=10.0.0.4", "host=10.0.0.14")
-	moved := harness.Dial(t, host(14)+":2379")
-	defer moved.Close()
-	list, err := moved.MemberList(t.Context())
+	fourth = g.start(14, "name: n4", "data-dir: n4.latchkey")
+	g.Run("ready-added", "host=10.0.0.4", "host=10.0.0.14")
+	list, err := g.dial(14).MemberList(t.Context())
 	if err != nil || len(list.Members) != 3 {
 		t.Errorf("members %v, %v", list, err)
 	}
@@ -188,29 +145,15 @@ func members(t *testing.T, page *harness.Page, host func(i int) string, node fun
 	removed(2, second)
 }
 
-// fourNodes are the members that the page has a node join.
-const fourNodes = "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380,n4=http://10.0.0.4:2380"
-
-// added returns the members that member add prints.
-func added(t *testing.T, out string) string {
+// grows moves a node that was started without peer URLs or TLS, and has another join it.
+func grows(t *testing.T, g *guide, alone *harness.Started) {
 	t.Helper()
-	m := regexp.MustCompile(`ETCD_INITIAL_CLUSTER="(.*)"`).FindStringSubmatch(out)
-	if m == nil {
-		t.Fatalf("no members are printed: %s", out)
-	}
-	return m[1]
-}
-
-// grows moves a node that was started without peer URLs, and has another join it.
-func grows(t *testing.T, page *harness.Page, alone *harness.Started, c *clientv3.Client) {
-	t.Helper()
-	page.Run("move", "name=n4", "name=default", "10.0.0.14", "10.0.0.1")
+	g.Run("move", "name=n4", "unset ETCDCTL_CACERT; ETCDCTL_ENDPOINTS=10.0.0.1:2379 name=default", "10.0.0.14", "10.0.0.1")
 	alone.Stop()
-	page.Launch("start-moved", "name=n4", "name=one", "10.0.0.14", "10.0.0.1")
-	page.Run("ready-added", "10.0.0.4", "10.0.0.1")
-	page.Launch("start-added", fourNodes, added(t, page.RunAgain("add")))
-	page.Run("ready-added")
-	list, err := c.MemberList(t.Context())
+	g.start(1, "name: one", "data-dir: one.latchkey", "initial-cluster: one=https://10.0.0.1:2380")
+	g.Run("ready-added", "10.0.0.4", "10.0.0.1")
+	g.add(4, false)
+	list, err := g.dial(1).MemberList(t.Context())
 	if err != nil || len(list.Members) != 2 || list.Members[0].Name == "" || list.Members[1].Name == "" {
 		t.Errorf("members %v, %v", list, err)
 	}

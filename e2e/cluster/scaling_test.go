@@ -7,24 +7,24 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
-
-	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// TestScalingPage runs the commands of docs/operate/membership.md for automatic membership. TestOperations and TestSecurityGuide run the others.
+// TestScalingPage runs the commands of docs/operate/membership.md for automatic membership. TestOperations runs the others.
 func TestScalingPage(t *testing.T) {
 	t.Parallel()
-	hosts := harness.FreeHosts(t)
-	page := harness.OpenPage(t, "operate/membership.md", "10.0.0.", hosts)
-	page.Only(func(block string) bool { return block == "remove" || strings.HasPrefix(block, "auto-") })
-	if err := os.WriteFile(filepath.Join(page.Dir, "cluster.token"), []byte("secret"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	start := func(i int) *harness.Started {
-		return page.Launch("auto-start", "name=node-0", fmt.Sprint("name=node-", i), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i+1),
-			"state auto", fmt.Sprintf("state auto --log-outputs node-%d.log", i))
+	g := openGuide(t, "membership.md")
+	g.Only(func(block string) bool {
+		return slices.Contains([]string{"start", "verify", "remove", "ready-added"}, block) || strings.HasPrefix(block, "auto-")
+	})
+	numbered := strings.NewReplacer("n1=", "node-0=", "n2=", "node-1=", "n3=", "node-2=")
+	settings := func(i int) (changes []string) {
+		for _, line := range g.settings("membership.md", "auto") {
+			changes = append(changes, numbered.Replace(line))
+		}
+		return append(changes, fmt.Sprint("name: node-", i-1), fmt.Sprintf("log-outputs: [node-%d.log]", i-1))
 	}
 	expect := func(out, pattern string) {
 		t.Helper()
@@ -32,25 +32,23 @@ func TestScalingPage(t *testing.T) {
 			t.Errorf("want %q in:\n%s", pattern, out)
 		}
 	}
-	start(0)
-	second, third := start(1), start(2)
-	page.Run("auto-ready")
-	c := harness.Dial(t, hosts+"1:2379")
-	defer c.Close()
-	written := writeAlong(t, c)
+	nodes := g.startAll(settings)
+	second, third := nodes[2], nodes[3]
+	written := writeAlong(t, g.dial(1))
 
 	// The only endpoint is the node that leaves.
-	expect(page.Run("remove", "node-2 --endpoints 10.0.0.1", "node-2 --endpoints 10.0.0.3"), "removed node-2")
+	g.manageThrough(1)
+	expect(g.Run("remove", "latchkey member remove n3", "ETCDCTL_ENDPOINTS=https://10.0.0.3:2379 latchkey member remove node-2"), "removed node-2")
 	if third.Wait() == nil {
 		t.Error("a removed node exited with status 0")
 	}
-	start(2)
-	expect(page.Run("remove"), `(?s)already removed.*node-2 +- +excluded`)
-	page.Run("auto-allow")
-	page.Run("auto-ready")
+	g.start(3, settings(3)...)
+	expect(g.Run("remove", "n3", "node-2"), `(?s)already removed.*node-2 +- +excluded`)
+	g.Run("auto-allow", "n3", "node-2")
+	g.Run("ready-added", "10.0.0.4", "10.0.0.3")
 	var logs []byte
 	for i := range 2 {
-		log, err := os.ReadFile(filepath.Join(page.Dir, fmt.Sprintf("node-%d.log", i)))
+		log, err := os.ReadFile(filepath.Join(g.Dir, fmt.Sprintf("node-%d.log", i)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,8 +58,8 @@ func TestScalingPage(t *testing.T) {
 
 	written()
 	second.Kill() // it is still listed as up, but must go first
-	expect(page.Run("auto-scale", "--from 3", "--from 4"), `(?s)removed node-1.*removed node-2`)
-	expect(page.Run("remove"), `node-3 +- +excluded`)
-	expect(page.Run("auto-scale", "node 1 --from 3", "node 2"), "node-1 may join again")
-	page.AllRun()
+	expect(g.Run("auto-scale", "--from 3", "--from 4"), `(?s)removed node-1.*removed node-2`)
+	expect(g.Run("remove", "n3", "node-2"), `node-3 +- +excluded`)
+	expect(g.Run("auto-scale", "node 1 --from 3", "node 2"), "node-1 may join again")
+	g.AllRun()
 }

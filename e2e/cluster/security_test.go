@@ -4,10 +4,9 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
-
-	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
 // TestSecurityGuide runs the commands of docs/operate/security.md: three nodes with TLS and
@@ -15,56 +14,42 @@ import (
 // It then replaces a node as docs/operate/membership.md shows.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
-	hosts := harness.FreeHosts(t)
-	page := harness.OpenPage(t, "operate/security.md", "10.0.0.", hosts)
-	page.Run("certificates")
-	var stops [3]func()
-	start := func(i int, replace ...string) {
-		stops[i] = page.Start("start-tls", append(replace, "name=n1", fmt.Sprint("name=n", i+1), "host=10.0.0.1", fmt.Sprint("host=10.0.0.", i+1))...)
-	}
-	for i := range stops {
-		start(i)
-	}
-	// Later blocks run in the shell that exported these variables.
-	for line := range strings.Lines(page.Run("connect", "; done", "; done; env")) {
-		if strings.HasPrefix(line, "ETCDCTL_") {
-			page.Env = append(page.Env, strings.TrimSpace(line))
-		}
-	}
+	g := openGuide(t, "security.md")
+	nodes := g.startAll(unchanged)
 	expect := func(want, block string, replace ...string) {
 		t.Helper()
-		if out := page.Run(block, replace...); !strings.Contains(out, want) {
+		if out := g.Run(block, replace...); !strings.Contains(out, want) {
 			t.Errorf("%s printed %q, want %q", block, out, want)
 		}
 	}
-	expect("locked\n", "verify")
 	expect("Authentication Enabled", "enable-auth")
-	page.Run("add-user")
+	g.Run("add-user")
 	expect("locked\n", "lock")
 	expect("permission denied", "lock", "jobs/nightly -- echo locked", "other -- true || true")
 	expect(`"acquired":true`, "http")
-	expect("Snapshot saved", "backup-tls")
 
-	// shell runs a script in place of a block.
-	shell := func(script string) string {
-		return page.Run("lock", "ETCDCTL_USER=worker:worker-password latchkey lock jobs/nightly -- echo locked", "export ETCDCTL_USER=root:root-password; "+script)
-	}
+	g.Define("shell", "export ETCDCTL_USER=root:root-password; SCRIPT")
+	shell := func(script string) string { return g.Run("shell", "SCRIPT", script) }
 	await := func(command string) { shell("until " + command + "; do sleep 0.2; done") }
-	page.Run("certificates", "umask 077", "mkdir next; cd next", "CN=latchkey-ca", "CN=next-ca")
+	expect("Snapshot saved", "shell", "SCRIPT", "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl snapshot save backup.db")
+
+	g.Run("ca", "umask 077", "mkdir next; cd next", "CN=latchkey-ca", "CN=next-ca")
+	g.Run("certificates", "umask 077", "cd next")
 	shell("cat next/ca.crt >>ca.crt")
-	holder := page.Launch("lock", "jobs/nightly -- echo locked", "jobs/held -- sh -c 'touch held; until test -e release; do sleep 0.1; done'")
+	holder := g.Launch("lock", "jobs/nightly -- echo locked", "jobs/held -- sh -c 'touch held; until test -e release; do sleep 0.1; done'")
 	await("test -e held")
-	for i := range stops {
-		shell(fmt.Sprintf("cp next/*.%d.{crt,key} .", i+1))
+	for i := range nodes {
+		shell(fmt.Sprintf("cp next/*.%d.{crt,key} .", i))
 		await("etcdctl endpoint health")
 	}
-	shell("cp next/ca.crt next/cluster.token .")
+	shell("cp next/ca.crt next/ca.key .")
+	g.Run("token")
 	// The first restarted node must connect to two that started with the old CA.
-	for i, stop := range stops {
-		await(fmt.Sprint("latchkey check --stop n", i+1))
-		stop()
-		start(i, "latchkey --name", "latchkey --change-cluster-token --name")
-		if i == 0 {
+	for i := 1; i <= 3; i++ {
+		await(fmt.Sprint("latchkey check --stop n", i))
+		nodes[i].Stop()
+		nodes[i] = g.start(i, "change-cluster-token: true")
+		if i == 1 {
 			await("{ latchkey check || true; } | grep 'n2 has another token, n3 has another token'")
 		}
 	}
@@ -73,27 +58,15 @@ func TestSecurityGuide(t *testing.T) {
 	if err := holder.Wait(); err != nil {
 		t.Errorf("the holder lost its lock: %v", err)
 	}
-	page.AllRun()
+	g.Only(func(block string) bool { return !slices.Contains([]string{"check-stop", "restart", "compact"}, block) }) // TestOperations runs those
+	g.AllRun()
 
-	shell("cp next/ca.key .")
-	stops[2]()
-	replaceWithTLS(t, page, hosts)
-}
-
-// replaceWithTLS replaces the stopped node n3 of the security page's cluster.
-func replaceWithTLS(t *testing.T, security *harness.Page, hosts string) {
-	t.Helper()
-	page := harness.OpenPage(t, "operate/membership.md", "10.0.0.", hosts)
-	page.Only(func(block string) bool { return strings.HasPrefix(block, "tls-") })
-	page.Dir = security.Dir
-	page.Env = append(page.Env, "ETCDCTL_USER=root:root-password", "ETCDCTL_CACERT=ca.crt",
-		fmt.Sprintf("ETCDCTL_ENDPOINTS=https://%[1]s1:2379,https://%[1]s2:2379", hosts))
-	page.Run("tls-certificate")
-	page.RunAgain("tls-remove")
-	page.RunAgain("tls-add")
-	page.Start("tls-start")
-	if out := page.Run("tls-verify"); strings.Count(out, " started ") != 3 || !strings.Contains(out, " n4 ") {
+	nodes[3].Stop()
+	g.Include("operate/membership.md")
+	g.Env = append(g.Env, "ETCDCTL_USER=root:root-password")
+	g.RunAgain("remove")
+	g.add(4, false)
+	if out := g.verify(); !strings.Contains(out, " n4 ") {
 		t.Errorf("members: %s", out)
 	}
-	page.AllRun()
 }

@@ -71,6 +71,34 @@ func (p *Page) Include(name string) {
 	}
 }
 
+// IncludeScripts copies the files of a folder of the repository into Dir, with the page's replacements.
+// Each executable file also becomes a block, named like the file.
+func (p *Page) IncludeScripts(folder string) {
+	p.tb.Helper()
+	folder = filepath.Join("..", "..", folder)
+	entries, err := os.ReadDir(folder)
+	for _, entry := range Must(p.tb, entries, err) {
+		name := entry.Name()
+		info, err := entry.Info()
+		mode := Must(p.tb, info, err).Mode()
+		content, err := os.ReadFile(filepath.Join(folder, name))
+		text := string(Must(p.tb, content, err))
+		Must(p.tb, name, os.WriteFile(filepath.Join(p.Dir, name), []byte(p.replacer.Replace(text)), mode))
+		if mode&0o100 != 0 {
+			p.Define(name, text)
+		}
+	}
+}
+
+// Define adds a block that is not on the page.
+func (p *Page) Define(block, script string) {
+	p.tb.Helper()
+	if p.blocks[block] != "" {
+		p.tb.Fatalf("commands are already called %q", block)
+	}
+	p.blocks[block] = script
+}
+
 // Only forgets the blocks that keep rejects, because another test runs them.
 func (p *Page) Only(keep func(block string) bool) {
 	maps.DeleteFunc(p.blocks, func(name, _ string) bool { return !keep(name) })

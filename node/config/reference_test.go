@@ -87,25 +87,23 @@ func writeNames(b *strings.Builder, all []option, selected func(option) bool) {
 	}
 }
 
-// The configuration files of the systemd examples are valid and cause no warning.
+// The configuration file of docs/operate/cluster.md is valid and causes no warning.
 func TestSystemdExample(t *testing.T) {
-	for _, name := range []string{"docs/operate/cluster.md", "docs/operate/security.md"} {
-		page, err := os.ReadFile("../../" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, example, _ := strings.Cut(string(page), "```yaml\n")
-		example, _, _ = strings.Cut(example, "```")
-		path := t.TempDir() + "/latchkey.yaml"
-		if err := os.WriteFile(path, []byte(example), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		c, err := Parse([]string{"--config-file", path}, nil)
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		if c.Name != "n1" || len(c.Warnings) > 0 {
-			t.Errorf("%s: name %q, warnings %v", name, c.Name, c.Warnings)
-		}
+	page, err := os.ReadFile("../../docs/operate/cluster.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
+	path := t.TempDir() + "/latchkey.yaml"
+	if err := os.WriteFile(path, []byte(example), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Parse([]string{"--config-file", path}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Name != "n1" || len(c.Warnings) > 0 {
+		t.Errorf("name %q, warnings %v", c.Name, c.Warnings)
 	}
 }
