@@ -49,7 +49,9 @@ func startScaling(t *testing.T, later int) *scaling {
 	}
 	s.must(s.Start(s.bound()))
 	s.through, s.page = s.clients[2], harness.OpenPage(t, "operate/sharding.md")
-	s.page.Only(func(block string) bool { return strings.HasPrefix(block, "scale-") })
+	s.page.Include("operate/membership.md")
+	s.page.Only(func(block string) bool { return block == "add" || strings.HasPrefix(block, "scale-") })
+	s.page.Define("scale-remove", `name=n2; etcdctl member remove $(etcdctl member list | grep ", $name, " | cut -d, -f1)`)
 	s.page.Env = append(s.page.Env, "ETCDCTL_ENDPOINTS="+s.nodes["n3"].Client, "ETCDCTL_COMMAND_TIMEOUT=60s")
 	return s
 }
@@ -187,7 +189,7 @@ func (s *scaling) changeMember(n *faults.Node, member bool, block string, replac
 
 func (s *scaling) add(n *faults.Node) {
 	s.t.Helper()
-	s.changeMember(n, true, "scale-add", "n4", n.Name, "http://10.0.0.4:2380", n.Peer())
+	s.changeMember(n, true, "add", "n4", n.Name, "https://10.0.0.4:2380", n.Peer())
 	s.must(s.Join(s.bound(), s.through, n, false)) // finds the member, and starts the node
 }
 

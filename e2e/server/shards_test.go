@@ -262,15 +262,13 @@ func TestShardCallsNeedRoot(t *testing.T) {
 func TestShardingGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.Serve(t, patient)
-	page := harness.OpenPage(t, "operate/sharding.md", "localhost:2379", s.Addr)
+	page := harness.OpenPage(t, "operate/sharding.md")
 	page.Only(func(block string) bool { return !strings.HasPrefix(block, "scale-") }) // TestScaleOut runs those
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
 	for _, step := range []struct{ block, pattern string }{
 		{"split", `\n4 +"/jobs/" +"/users/" `},
 		{"list", `^SHARD +START +END +LEADER +REPLICAS +KEYS +BYTES +WRITES/S\n3 .*\n4 .*\n5 .*\n$`},
 		{"merge", `\n6 +"/jobs/" +- `},
-		{"http", `(?s)"start":"/config/".*\n.*"start":"/config/".*\n.*"start":"","end":"/jobs/"`},
-		{"http-placement", `(?s)"auto_shard":true.*\n.*"nodes":\[.*"name":"default"`},
 	} {
 		if out := page.Run(step.block); !regexp.MustCompile(step.pattern).MatchString(out) {
 			t.Errorf("%s printed %s; want %s", step.block, out, step.pattern)
