@@ -72,11 +72,20 @@ compactNearQuota: auto
 # Further flags, such as --initial-splits=m.
 extraArgs: []
 # Further variables, volumes and mounts of the servers and the restore Jobs, in Kubernetes' syntax.
+# For example, if your S3 server has a private CA, put its certificate into the ConfigMap s3-ca, and set:
+#   extraEnv: [{name: SSL_CERT_FILE, value: /etc/s3-ca/ca.crt}]
+#   extraVolumes: [{name: s3-ca, configMap: {name: s3-ca}}]
+#   extraVolumeMounts: [{name: s3-ca, mountPath: /etc/s3-ca, readOnly: true}]
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
 # The service account of the servers and the restore Jobs. Without these values, it is the namespace's default.
+# To back up with an IAM role, leave backup.secret empty, and use one of these:
+#   - IRSA: set the annotation eks.amazonaws.com/role-arn to a role that trusts this account.
+#   - EKS Pod Identity: set create to true, and associate the role with this account.
+#   - An account that you manage: set name.
+# Pods get their role only when they start, so run "kubectl rollout restart" on the StatefulSet after you change it.
 serviceAccount:
   # Create the account. Without a name, annotations and zoneFrom=node imply this.
   create: false
