@@ -1,4 +1,5 @@
 # Alert rules for Latchkey. Scrape each cluster as one job whose name contains "latchkey".
+# The table in docs/operate/monitoring.md is generated from the summaries.
 groups:
   - name: latchkey-cluster
     rules:
@@ -7,13 +8,13 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is down, so the cluster tolerates one failure fewer."
+          summary: "{{ $labels.instance }} is down, so the cluster tolerates one failure fewer. Restart or replace it."
       - alert: LatchkeyQuorumLost
         expr: sum by (job) (up{job=~".*latchkey.*"}) <= count by (job) (up{job=~".*latchkey.*"}) / 2
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "At least half of the nodes of {{ $labels.job }} are down."
+          summary: "At least half of the nodes of {{ $labels.job }} are down. Start them, or see docs/operate/disasters.md if they are lost."
       - alert: LatchkeyNoTargets
         expr: |
           group by (job) (last_over_time(up{job=~".*latchkey.*"}[1d]))
@@ -22,7 +23,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "Service discovery finds no node of {{ or $labels.job `any Latchkey job` }}."
+          summary: "Service discovery finds no node of {{ or $labels.job `any Latchkey job` }}. If you have retired the cluster, silence this alert for a day."
       - alert: LatchkeyNodeWaiting
         expr: sum without (reason) (latchkey_waiting{job=~".*latchkey.*"}) > 0
         for: 5m
@@ -36,19 +37,19 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has no leader, and nodes wait to start. They may have lost their data."
+          summary: "{{ $labels.job }} has no leader, and nodes wait to start. They may have lost their data. See docs/operate/disasters.md."
       - alert: LatchkeyAlarm
         expr: max by (job, type) (latchkey_alarm{job=~".*latchkey.*"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has raised the {{ $labels.type }} alarm and grants no locks."
+          summary: "{{ $labels.job }} has raised the {{ $labels.type }} alarm and grants no locks. Fix the cause, and then run etcdctl alarm disarm."
       - alert: LatchkeyNoLeader
         expr: etcd_server_has_leader{job=~".*latchkey.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no leader. It is partitioned, or the quorum is lost."
+          summary: "{{ $labels.instance }} has no leader. It is partitioned, or the quorum is lost. Check the network, and start the missing nodes."
       - alert: LatchkeyFrequentLeaderChanges
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".*latchkey.*"}[15m])) > 5
         for: 5m
@@ -72,29 +73,29 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} rejects puts and acquires, because too many disks are nearly full."
+          summary: "{{ $labels.job }} rejects puts and acquires, because too many disks are nearly full. Free or add space."
       - alert: LatchkeySlowLinks
         expr: latchkey_peer_links_slow{job=~".*latchkey.*"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} avoids leading, because its links are slow."
+          summary: "{{ $labels.instance }} avoids leading, because its links are slow. Check its network."
       - alert: LatchkeyNodeRepaired
         expr: latchkey_repairs_recent{job=~".*latchkey.*"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has replaced damaged data in the last 24 hours."
+          summary: "{{ $labels.instance }} has replaced damaged data in the last 24 hours. Check its disk and memory."
       - alert: LatchkeyRepairPending
         expr: latchkey_repair_pending{job=~".*latchkey.*"} == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} runs with data in which it has found damage."
+          summary: "{{ $labels.instance }} runs with data in which it has found damage. Restart it while all other nodes are healthy."
       - alert: LatchkeySlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*latchkey.*"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The p99 fsync latency of {{ $labels.instance }} is above 100 ms."
+          summary: "The p99 fsync latency of {{ $labels.instance }} is above 100 ms. Repair or replace the disk."
       - alert: LatchkeyQuotaNearlyFull
         expr: etcd_mvcc_db_total_size_in_bytes{job=~".*latchkey.*"} / etcd_server_quota_backend_bytes > 0.8
         for: 5m
@@ -112,7 +113,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "A cross-shard transaction blocks keys on {{ $labels.instance }}. A shard may have no leader."
+          summary: "A cross-shard transaction blocks keys on {{ $labels.instance }}. A shard may have no leader. See latchkey placement status."
       - alert: LatchkeyShardWithoutLeader
         expr: max by (job, shard) (latchkey_shard_is_leader{job=~".*latchkey.*"}) == 0
         for: 1m
@@ -130,13 +131,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot catch up until {{ $value | humanize1024 }}B of its disk are free."
+          summary: "{{ $labels.instance }} cannot catch up until {{ $value | humanize1024 }}B of its disk are free. Free that space before you stop another node."
       - alert: LatchkeyPeerLinkDown
         expr: latchkey_peer_detours{job=~".*latchkey.*"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} reaches a peer only through other members. Its log names the peer."
+          summary: "{{ $labels.instance }} reaches a peer only through other members. Its log names the peer. Repair the link before you restart the relaying members."
       - alert: LatchkeyPeerConnectFailing
         expr: latchkey_peer_connect_failing{job=~".*latchkey.*"} > 0
         for: 5m
@@ -148,7 +149,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }}, its chain or a trusted CA expires within 14 days or has expired."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }}, its chain or a trusted CA expires within 14 days or has expired. Replace it."
       - alert: LatchkeyBudgetRefusing
         expr: rate(latchkey_budget_refusals_total{job=~".*latchkey.*"}[2m]) > 0
         for: 5m
@@ -190,12 +191,12 @@ groups:
         expr: max by (job) (latchkey_rollback_detected{job=~".*latchkey.*"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away."
+          summary: "{{ $labels.job }} has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away. See docs/operate/disasters.md."
       - alert: LatchkeyAutoRestored
         expr: min by (job) (latchkey_auto_restore_age_seconds{job=~".*latchkey.*"}) < 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has restored a backup in the last 24 hours, and lost all writes after that backup."
+          summary: "{{ $labels.job }} has restored a backup in the last 24 hours, and lost all writes after that backup. Make sure that no node starts on its old volume."
       - alert: LatchkeyBackupFailing
         expr: sum by (job) (increase(latchkey_backup_failures_total{job=~".*latchkey.*"}[6h])) > 3
         labels: {severity: warning}
@@ -211,12 +212,12 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} fails more than 5% of acquire requests."
+          summary: "{{ $labels.job }} fails more than 5% of acquire requests. Check that it has a quorum and no alarm."
       - alert: LatchkeyLocksExpiring
         expr: sum by (job) (increase(latchkey_lock_expiries_total{job=~".*latchkey.*"}[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "Held locks expire in {{ $labels.job }}. Clients crash or pause, or their TTLs are too short."
+          summary: "Held locks expire in {{ $labels.job }}. Clients crash or pause, or their TTLs are too short. Run latchkey locks expired."
       - alert: LatchkeyDeadlocks
         expr: sum by (job) (increase(latchkey_lock_deadlocks_total{job=~".*latchkey.*"}[15m])) > 0
         labels: {severity: warning}

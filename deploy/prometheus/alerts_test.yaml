@@ -16,14 +16,14 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a is down, so the cluster tolerates one failure fewer.
+              summary: a is down, so the cluster tolerates one failure fewer. Restart or replace it.
       - {alertname: LatchkeyQuorumLost, eval_time: 10m, exp_alerts: []}
       - alertname: LatchkeyQuorumLost
         eval_time: 13m
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: At least half of the nodes of latchkey are down.
+              summary: At least half of the nodes of latchkey are down. Start them, or see docs/operate/disasters.md if they are lost.
 
   # A short election does not alert.
   - interval: 1m
@@ -36,7 +36,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: critical}
             exp_annotations:
-              summary: a has no leader. It is partitioned, or the quorum is lost.
+              summary: a has no leader. It is partitioned, or the quorum is lost. Check the network, and start the missing nodes.
 
   # A rolling restart changes the leader three times; later it changes every minute.
   - interval: 1m
@@ -73,7 +73,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a has replaced damaged data in the last 24 hours.
+              summary: a has replaced damaged data in the last 24 hours. Check its disk and memory.
 
   - interval: 1m
     input_series:
@@ -85,7 +85,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a runs with data in which it has found damage.
+              summary: a runs with data in which it has found damage. Restart it while all other nodes are healthy.
 
   # A tenth of the fsyncs are slow on node a, and none on node b.
   - interval: 1m
@@ -102,7 +102,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: The p99 fsync latency of a is above 100 ms.
+              summary: The p99 fsync latency of a is above 100 ms. Repair or replace the disk.
 
   # Node b has no quota.
   - interval: 1m
@@ -131,7 +131,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: critical}
             exp_annotations:
-              summary: A cross-shard transaction blocks keys on a. A shard may have no leader.
+              summary: A cross-shard transaction blocks keys on a. A shard may have no leader. See latchkey placement status.
 
   # Contention is not a failure.
   - interval: 1m
@@ -146,7 +146,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: latchkey fails more than 5% of acquire requests.
+              summary: latchkey fails more than 5% of acquire requests. Check that it has a quorum and no alarm.
 
   # One expiry does not alert, but one deadlock does.
   - interval: 1m
@@ -160,7 +160,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: warning}
             exp_annotations:
-              summary: Held locks expire in latchkey. Clients crash or pause, or their TTLs are too short.
+              summary: Held locks expire in latchkey. Clients crash or pause, or their TTLs are too short. Run latchkey locks expired.
       - alertname: LatchkeyDeadlocks
         eval_time: 10m
         exp_alerts:
@@ -208,7 +208,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a reaches a peer only through other members. Its log names the peer.
+              summary: a reaches a peer only through other members. Its log names the peer. Repair the link before you restart the relaying members.
       - {alertname: LatchkeyPeerLinkDown, eval_time: 12m, exp_alerts: []}
 
   - interval: 1m
@@ -237,7 +237,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, certificate: peer, severity: warning}
             exp_annotations:
-              summary: The peer certificate of a, its chain or a trusted CA expires within 14 days or has expired.
+              summary: The peer certificate of a, its chain or a trusted CA expires within 14 days or has expired. Replace it.
       - {alertname: LatchkeyCertificateExpiring, eval_time: 45m, exp_alerts: []}
 
   - interval: 1m
@@ -250,7 +250,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a cannot catch up until 200MiB of its disk are free.
+              summary: a cannot catch up until 200MiB of its disk are free. Free that space before you stop another node.
       - {alertname: LatchkeySnapshotDoesNotFit, eval_time: 12m, exp_alerts: []}
 
   # Node a's backups fail for 50 minutes, and b never leads. The cluster latchkey-new has no backup at all.
@@ -321,7 +321,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: Service discovery finds no node of latchkey.
+              summary: Service discovery finds no node of latchkey. If you have retired the cluster, silence this alert for a day.
 
   # No cluster was ever discovered.
   - interval: 1m
@@ -333,7 +333,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: Service discovery finds no node of any Latchkey job.
+              summary: Service discovery finds no node of any Latchkey job. If you have retired the cluster, silence this alert for a day.
 
   # A node waits, for changing reasons. Later the rest of its cluster is lost.
   - interval: 1m
@@ -356,7 +356,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: latchkey has no leader, and nodes wait to start. They may have lost their data.
+              summary: latchkey has no leader, and nodes wait to start. They may have lost their data. See docs/operate/disasters.md.
 
   # All nodes export an alarm, which alerts once.
   - interval: 1m
@@ -370,7 +370,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, type: NOSPACE, severity: critical}
             exp_annotations:
-              summary: latchkey has raised the NOSPACE alarm and grants no locks.
+              summary: latchkey has raised the NOSPACE alarm and grants no locks. Fix the cause, and then run etcdctl alarm disarm.
 
   # A restore alerts for a day, although a node has joined since.
   - interval: 1m
@@ -383,7 +383,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: warning}
             exp_annotations:
-              summary: latchkey has restored a backup in the last 24 hours, and lost all writes after that backup.
+              summary: latchkey has restored a backup in the last 24 hours, and lost all writes after that backup. Make sure that no node starts on its old volume.
       - {alertname: LatchkeyAutoRestored, eval_time: 2m, exp_alerts: []}
 
   # A wrong token lasts, and an outage of the destination passes.
@@ -442,7 +442,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: latchkey has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away.
+              summary: latchkey has returned to older data than its backups show. Decide which data to keep, then move the abandoned backups away. See docs/operate/disasters.md.
       - {alertname: LatchkeyRollbackDetected, eval_time: 2m, exp_alerts: []}
 
   - interval: 1m
@@ -467,7 +467,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, severity: critical}
             exp_annotations:
-              summary: latchkey rejects puts and acquires, because too many disks are nearly full.
+              summary: latchkey rejects puts and acquires, because too many disks are nearly full. Free or add space.
 
   - interval: 1m
     input_series:
@@ -479,4 +479,4 @@ tests:
         exp_alerts:
           - exp_labels: {job: latchkey, instance: a, severity: warning}
             exp_annotations:
-              summary: a avoids leading, because its links are slow.
+              summary: a avoids leading, because its links are slow. Check its network.

@@ -1,5 +1,5 @@
 // Package precondition tests, while a cluster is healthy, whether a node could rejoin it, repair itself and restore it.
-// The tests only report, and change nothing. See "Recovery" in docs/operate/check.md.
+// The tests only report, and change nothing. See "Recovery" in docs/operate/monitoring.md.
 //
 // This package is not a public API.
 package precondition

@@ -3,7 +3,7 @@ package vitals
 // Precondition names a precondition of recovery. It is the label of RecoveryBlocked.
 type Precondition string
 
-// docs/operate/check.md describes the preconditions.
+// See "Recovery" in docs/operate/monitoring.md.
 const (
 	Token        Precondition = "token"
 	TokenChange  Precondition = "token_change"

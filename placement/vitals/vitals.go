@@ -1,5 +1,5 @@
 // Package vitals keeps a short history of the metrics that deploy/prometheus/alerts.yaml uses, so that
-// latchkey check can evaluate the same conditions without Prometheus. See docs/operate/check.md.
+// latchkey check can evaluate the same conditions without Prometheus. See docs/operate/monitoring.md.
 //
 // This package is not a public API.
 package vitals
