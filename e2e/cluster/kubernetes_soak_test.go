@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// The control plane of docs/operate/kube-apiserver.md keeps reconciling through a split and the crash of each node. Its
+// The control plane of examples/kube-apiserver keeps reconciling through a split and the crash of each node. Its
 // controllers work from watches and hold a leader lease, so a missed event or a lost lease stops them.
 func TestKubernetesGuide(t *testing.T) {
 	c := layNodes(t, 1, nil, faults.Options{Nodes: 3, Args: []string{"--auto-compaction-retention=0"}})
@@ -23,6 +23,7 @@ func TestKubernetesGuide(t *testing.T) {
 	c.must(err)
 	page := harness.OpenPage(t, "operate/kube-apiserver.md", "6443", port,
 		"127.0.0.1:2379", c.Nodes[0].Client, "127.0.0.1:2381", c.Nodes[1].Client, "127.0.0.1:2383", c.Nodes[2].Client)
+	page.IncludeScripts("examples/kube-apiserver")
 	page.Env = append(page.Env, "KUBECACHEDIR="+t.TempDir())
 	page.Run("credentials")
 	page.Launch("apiserver")

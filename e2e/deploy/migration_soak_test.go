@@ -21,7 +21,9 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// migration runs docs/operate/migration-kubernetes.md against a StatefulSet of etcd.
+const migrationScripts = "deploy/migrate/kubernetes"
+
+// migration runs docs/operate/migration-kubernetes.md and its scripts against a StatefulSet of etcd.
 type migration struct {
 	*kubelet
 
@@ -43,6 +45,7 @@ func newMigration(t *testing.T) *migration {
 	}
 	page := harness.OpenPage(t, "operate/migration-kubernetes.md",
 		chart, abs("../../"+chart), "127.0.0.1:23790,127.0.0.1:23791,127.0.0.1:23792", strings.Join(members, ","))
+	page.IncludeScripts(migrationScripts)
 	page.AddEtcd()
 	k.images["etcd"] = filepath.Join(page.Bin, "etcd")
 	kubectl, err := exec.LookPath("kubectl")
@@ -129,7 +132,7 @@ func (m *migration) requireHeld(s *concurrency.Session, lock *concurrency.Mutex,
 
 func TestKubernetesMigrationRefusesUnsuitableServices(t *testing.T) {
 	m := newMigration(t)
-	must(t, m.block("tools"))
+	must(t, m.block("token"))
 	recreate := func(spec string) {
 		m.run("kubectl delete service etcd")
 		m.run("kubectl create -f " + m.plane.write("service.yaml", "apiVersion: v1\nkind: Service\nmetadata: {name: etcd}\nspec: {selector: {app: etcd}, "+spec+"}"))
@@ -157,7 +160,7 @@ func TestKubernetesMigrationRefusesUnsuitablePods(t *testing.T) {
 	plane := newControlPlane(t)
 	page := harness.OpenPage(t, "operate/migration-kubernetes.md")
 	page.Env = append(page.Env, "KUBECONFIG="+filepath.Join(plane.dir, "kubeconfig"))
-	page.Run("tools")
+	page.IncludeScripts(migrationScripts)
 	kubectl := func(args ...string) {
 		if out, err := plane.command("kubectl", args...).CombinedOutput(); err != nil {
 			t.Fatalf("kubectl %q: %v: %s", args, err, out)
@@ -187,7 +190,7 @@ func TestKubernetesMigrationRefusesUnsuitablePods(t *testing.T) {
 func TestKubernetesMigration(t *testing.T) {
 	m := newMigration(t)
 	m.page.Only(func(block string) bool { return block != "client-service" })
-	for _, block := range []string{"tools", "validate"} {
+	for _, block := range []string{"token", "validate"} {
 		must(t, m.block(block))
 	}
 	holder := m.session()

@@ -140,7 +140,7 @@ func moveLive(t *testing.T, page *harness.Page, hosts string) {
 		contenders.Go(func() { m.contend(ctx, s) })
 	}
 
-	page.Run("validate")
+	page.Run("start", "latchkey --name", "latchkey --validate --name")
 	if out := page.Run("rehearse"); !strings.Contains(out, "leases: 3") {
 		t.Errorf("the rehearsal printed: %s", out)
 	}

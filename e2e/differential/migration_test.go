@@ -48,6 +48,10 @@ func moveByMirror(t *testing.T, page *harness.Page, etcd *server, p *harness.Pro
 	for range 20 {
 		mustDo(t, old, clientv3.OpPut("a", "again"))
 	}
+	page.Define("mirror", `old=10.0.0.9:2379 new=10.0.0.1:2379
+etcdctl --endpoints $old make-mirror $new &
+until diff -q <(etcdctl --endpoints $old get --from-key "") <(etcdctl --endpoints $new get --from-key ""); do sleep 1; done
+kill %1`)
 	page.Run("mirror")
 	moved := p.Client()
 	defer moved.Close()

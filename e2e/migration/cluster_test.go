@@ -50,7 +50,8 @@ func forEachRelease(t *testing.T, test func(t *testing.T, dir string)) {
 func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, hosts: harness.FreeHosts(t)}
-	c.page = harness.OpenPage(t, "operate/migration-machines.md", "10.0.0.", c.hosts)
+	c.page = harness.OpenPage(t, "operate/migration.md", "10.0.0.", c.hosts)
+	c.page.IncludeScripts("deploy/migrate/machines")
 	c.page.Timeout = 15 * time.Minute
 	if etcd == "" {
 		c.page.AddEtcd()
@@ -65,7 +66,6 @@ func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 	for i := range 3 {
 		bootMachine(t, machines, c.hosts+strconv.Itoa(i+1))
 	}
-	c.page.Run("tools")
 	c.onAll(fmt.Sprintf("etcd=%q docker=%q bin=%q work=%q source=%q; cd $source/e2e/migration/testdata; . ./install; . ./install-%s",
 		etcd, os.Getenv(dockerVariable), c.page.Bin, c.page.Dir, source, supervisor))
 	addUsers(t, c.connect(""))
@@ -77,9 +77,11 @@ func startCluster(t *testing.T, supervisor, etcd string) *cluster {
 
 // issueCertificates also creates the cluster token.
 func (c *cluster) issueCertificates() {
-	security := harness.OpenPage(c.t, "operate/security.md", "10.0.0.", c.hosts)
-	security.Dir = c.page.Dir
-	security.Run("certificates")
+	guide := harness.OpenPage(c.t, "operate/cluster.md", "10.0.0.", c.hosts)
+	guide.Dir = c.page.Dir
+	for _, block := range []string{"ca", "certificates", "token"} {
+		guide.Run(block)
+	}
 	in := func(name string) string { return filepath.Join(c.page.Dir, name) }
 	must(c.t, os.Link(in(c.hosts+"1.crt"), in("admin.crt")))
 	must(c.t, os.Link(in(c.hosts+"1.key"), in("admin.key")))

@@ -67,7 +67,7 @@ func (c *cluster) wantFailure(block, text string, replace ...string) {
 	}
 }
 
-// TestSystemd moves to Latchkey and back by the commands of docs/operate/migration-machines.md, and logs the pauses.
+// TestSystemd moves to Latchkey and back with the scripts in deploy/migrate/machines, and logs the pauses.
 func TestSystemd(t *testing.T) {
 	megabytes, err := strconv.Atoi(cmp.Or(os.Getenv(sizeVariable), strconv.Itoa(defaultSize)))
 	must(t, err)
