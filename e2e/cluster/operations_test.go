@@ -145,12 +145,12 @@ func members(t *testing.T, g *guide, second, third *harness.Started) {
 	removed(2, second)
 }
 
-// grows moves a node that was started without peer URLs or TLS, and has another join it.
+// grows moves a node that was started without peer URLs, TLS or a token, and has another join it.
 func grows(t *testing.T, g *guide, alone *harness.Started) {
 	t.Helper()
 	g.Run("move", "name=n4", "unset ETCDCTL_CACERT; ETCDCTL_ENDPOINTS=10.0.0.1:2379 name=default", "10.0.0.14", "10.0.0.1")
 	alone.Stop()
-	g.start(1, "name: one", "data-dir: one.latchkey", "initial-cluster: one=https://10.0.0.1:2380")
+	g.start(1, "name: one", "data-dir: one.latchkey", "initial-cluster: one=https://10.0.0.1:2380", "change-cluster-token: true")
 	g.Run("ready-added", "10.0.0.4", "10.0.0.1")
 	g.add(4, false)
 	list, err := g.dial(1).MemberList(t.Context())
