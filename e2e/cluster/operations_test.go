@@ -28,7 +28,9 @@ func TestOperations(t *testing.T) {
 	t.Parallel()
 	g := openGuide(t, "membership.md", "upgrading.md", "backup.md", "disasters.md")
 	// TestScalingPage runs the blocks for automatic membership, and e2e/deploy covers Helm's.
-	g.Only(func(block string) bool { return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-") })
+	g.Only(func(block string) bool {
+		return !strings.HasPrefix(block, "helm-") && !strings.HasPrefix(block, "auto-")
+	})
 	nodes := g.startAll(unchanged)
 	c := g.dial(1, 2, 3)
 
