@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The settings and functions that the scripts share. See docs/operate/migration-kubernetes.md.
 set -euo pipefail
 trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
@@ -7,7 +8,7 @@ export ETCDCTL_ENDPOINTS=127.0.0.1:23790,127.0.0.1:23791,127.0.0.1:23792
 service=etcd
 # The path of Latchkey's chart.
 chart=deploy/helm/latchkey
-release="latchkey $chart --values values.yaml --set tokenSecret=latchkey-token,clusterState=existing"
+release=(latchkey "$chart" --values values.yaml --set 'tokenSecret=latchkey-token,clusterState=existing')
 servers=app.kubernetes.io/name=latchkey,app.kubernetes.io/instance=latchkey
 restores=app.kubernetes.io/component=restore,app.kubernetes.io/instance=latchkey
 # The patch that points the Service at Latchkey. If the Service has another port or a node port, put it here.
@@ -51,7 +52,7 @@ check_etcd() {
 }
 forward_ports() {
     for i in 0 1 2; do kubectl port-forward pod/etcd-$i 2379$i:2379 >/dev/null & done
-    for attempt in {1..10}; do etcdctl endpoint status && return; sleep 1; done
+    for _ in {1..10}; do etcdctl endpoint status && return; sleep 1; done
     return 1
 }
 require_unstarted() {
@@ -60,7 +61,7 @@ require_unstarted() {
 }
 install_unstarted() {
     require_unstarted
-    helm install $release "$@"
+    helm install "${release[@]}" "$@"
     kubectl wait statefulset/latchkey --for 'jsonpath={.status.replicas}=3' --timeout 10m
     kubectl wait pod -l $servers --for 'jsonpath={.status.containerStatuses[0].state.waiting.reason}=CreateContainerConfigError' --timeout 10m
 }
