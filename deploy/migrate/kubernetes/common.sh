@@ -6,7 +6,7 @@ trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 export ETCDCTL_ENDPOINTS=127.0.0.1:23790,127.0.0.1:23791,127.0.0.1:23792
 # The clients' Service.
 service=etcd
-# The path of Latchkey's chart.
+# The path of Latchkey's chart. Make it absolute if you have copied these scripts.
 chart=deploy/helm/latchkey
 release=(latchkey "$chart" --values values.yaml --set 'tokenSecret=latchkey-token,clusterState=existing')
 servers=app.kubernetes.io/name=latchkey,app.kubernetes.io/instance=latchkey
