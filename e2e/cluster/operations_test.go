@@ -68,10 +68,12 @@ func TestOperations(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			g.Run("restore", "name=n1 host=10.0.0.1", fmt.Sprintf("name=n%d host=10.0.0.%[1]d", i), "backup.db", file, "/var/lib/latchkey/data", dir(i))
 		}
-		for _, node := range g.startAll(func(i int) []string { return []string{"data-dir: " + dir(i), "initial-cluster-state: existing"} }) {
-			defer node.Stop()
+		restored := g.startAll(func(i int) []string { return []string{"data-dir: " + dir(i), "initial-cluster-state: existing"} })
+		rev := checkRestored(t, c, last, bump)
+		for _, node := range restored {
+			node.Stop()
 		}
-		return checkRestored(t, c, last, bump)
+		return rev
 	}
 	rev := restore("backup.db", "restored", 1_000_000)
 	// The directory that is left of the first cluster.
