@@ -13,6 +13,7 @@ import java.time.Duration;
  * The argument is a JDBC URL. docs/develop/fencing.md has the tables and the commands.
  */
 public class Fenced {
+    /** Makes one fenced write. */
     public static void main(String[] args) throws InterruptedException, SQLException {
         try (Connection db = DriverManager.getConnection(args[0]);
                 LatchkeyClient client = LatchkeyClient.create("127.0.0.1:2379");

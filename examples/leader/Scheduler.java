@@ -8,6 +8,7 @@ import java.time.Duration;
  * in several terminals, each with another name.
  */
 public class Scheduler {
+    /** Campaigns, and works while this process leads. */
     public static void main(String[] args) throws InterruptedException {
         try (LatchkeyClient client = LatchkeyClient.create("127.0.0.1:2379")) {
             // Without this hook, the next leader would have to wait for the lease to expire.

@@ -1,5 +1,14 @@
-import io.latchkey.*;
-import java.time.*;
+import io.latchkey.Grant;
+import io.latchkey.LatchkeyClient;
+import io.latchkey.LockOptions;
+import java.time.Clock;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalTime;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
+import java.time.ZonedDateTime;
 import java.time.format.DateTimeFormatter;
 import java.util.Optional;
 import java.util.function.LongConsumer;
@@ -10,6 +19,7 @@ import java.util.function.LongConsumer;
  * To see a run at once, replace 03:00 with the current time in Berlin.
  */
 public class Jobs {
+    /** Schedules the report. */
     public static void main(String[] args) throws InterruptedException {
         try (LatchkeyClient client = LatchkeyClient.create("localhost:2379")) {
             daily(client, Clock.system(ZoneId.of("Europe/Berlin")), "cron/report", LocalTime.of(3, 0),
@@ -18,13 +28,15 @@ public class Jobs {
     }
 
     /**
-     * Runs the job, unless another machine has claimed the tick. Call it from any scheduler that provides the scheduled time.
-     * It throws if the tick is over 30 minutes old, if an earlier run has not ended, or if it cannot reach the cluster.
-     * If the job fails, its tick stays claimed, so put retries inside the job.
+     * Runs the job, unless another machine has claimed the tick. Call it from any scheduler that provides the scheduled
+     * time. It throws if the tick is over 30 minutes old, if an earlier run has not ended, or if it cannot reach the
+     * cluster. If the job fails, its tick stays claimed, so put retries inside the job.
      */
-    public static void runOnce(LatchkeyClient client, Clock clock, String name, Instant tick, LongConsumer job) throws InterruptedException {
+    public static void runOnce(LatchkeyClient client, Clock clock, String name, Instant tick, LongConsumer job)
+            throws InterruptedException {
         LockOptions options = LockOptions.ttl(Duration.ofSeconds(10));
-        String run = name + "@" + DateTimeFormatter.ofPattern("uuuuMMdd'T'HHmmssX").withZone(ZoneOffset.UTC).format(tick);
+        DateTimeFormatter format = DateTimeFormatter.ofPattern("uuuuMMdd'T'HHmmssX").withZone(ZoneOffset.UTC);
+        String run = name + "@" + format.format(tick);
         Optional<Grant> claim = client.tryLock(run, options.holdAtLeast(Duration.ofHours(1)), Duration.ZERO);
         if (claim.isEmpty()) {
             return; // another host has this tick
@@ -39,8 +51,12 @@ public class Jobs {
         }
     }
 
-    /** Calls runOnce every day until the thread is interrupted. After a start, it still tries a tick of the last 15 minutes. */
-    public static void daily(LatchkeyClient client, Clock clock, String name, LocalTime time, LongConsumer job) throws InterruptedException {
+    /**
+     * Calls runOnce every day until the thread is interrupted.
+     * After a start, it still tries a tick of the last 15 minutes.
+     */
+    public static void daily(LatchkeyClient client, Clock clock, String name, LocalTime time, LongConsumer job)
+            throws InterruptedException {
         ZonedDateTime start = ZonedDateTime.now(clock).minusMinutes(15);
         for (LocalDate day = start.toLocalDate(); ; day = day.plusDays(1)) {
             Instant tick = ZonedDateTime.of(day, time, clock.getZone()).toInstant();
