@@ -42,7 +42,7 @@ func newUser(t *testing.T, page string) *user {
 		"GOPATH=" + filepath.Join(home, "go"),
 		"GOMODCACHE=" + filepath.Join(home, "modules"),
 		"GOBIN=",
-		"GOFLAGS=" + goEnv(t, "GOFLAGS") + " -modcacherw",
+		"GOFLAGS=" + goEnv(t, "GOFLAGS") + " -modcacherw -buildvcs=auto", // the latter is Go's default, which a machine may have changed
 		"GOTOOLCHAIN=local",
 		// The machine's module cache serves the dependencies that it has.
 		"GOPROXY=file://" + goEnv(t, "GOMODCACHE") + "/cache/download," + goEnv(t, "GOPROXY"),
