@@ -87,6 +87,7 @@ func (o *otherClient) overTLS(t *testing.T, topic string) {
 	t.Helper()
 	t.Parallel()
 	p, addr := &harness.Process{T: t, Dir: filepath.Join(t.TempDir(), "data"), Addr: harness.FreeAddr(t)}, harness.FreeAddr(t)
+	addr = strings.Replace(addr, "127.0.0.1", "localhost", 1) // grpc-js cannot use TLS with an IP address in Node.js 26
 	p.Args = []string{"--auto-tls", "--listen-client-urls", "http://" + p.Addr + ",https://" + addr}
 	p.Start()
 	t.Cleanup(p.Kill)
