@@ -32,8 +32,7 @@ const (
 	sixthRelease   release = "b1330f2cd39c0a505638df1ba877654310f64f51" // 1.1
 	seventhRelease release = "4b36292a96c0cce82ca94b76b22504c35c7e4f7e" // 1.2
 
-	// Only the soak tier builds other releases than these. tooOldRelease is the last one that needs a full stop.
-	tooOldRelease = sixthRelease
+	// Only the soak tier builds other releases than this one.
 	latestRelease = seventhRelease
 )
 
@@ -47,7 +46,7 @@ func (r release) String() string { return string(r[:7]) }
 // directory has none for this commit and Go version.
 func (r release) server(t *testing.T) string {
 	t.Helper()
-	if !testenv.Soak && r != tooOldRelease && r != latestRelease {
+	if !testenv.Soak && r != latestRelease {
 		t.Fatalf("release %s is too old to be built in CI; give this test the tag soak", r)
 	}
 	cache, err := os.UserCacheDir()

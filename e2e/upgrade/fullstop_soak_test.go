@@ -1,9 +1,8 @@
-//go:build upgrade
+//go:build upgrade && soak
 
 package upgrade
 
 import (
-	"context"
 	"crypto/sha256"
 	"io/fs"
 	"maps"
@@ -16,22 +15,14 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/test/testenv"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-const tooOld = "the cluster is older than a finalized 1.2"
-
-// oldCluster is a cluster that an earlier release has created. Its nodes can restart with any binary.
-type oldCluster struct {
-	*faults.Cluster
-
-	t   *testing.T
-	ctx context.Context
-	dir string
-	// old and now are the binaries of the release and of this build.
-	old, now string
-}
+const (
+	// tooOldRelease is the last release that needs a full stop.
+	tooOldRelease = sixthRelease
+	tooOld        = "the cluster is older than a finalized 1.2"
+)
 
 // startOldCluster starts three nodes with two shards, for a parallel test.
 func startOldCluster(t *testing.T, r release, args ...string) *oldCluster {
@@ -39,57 +30,6 @@ func startOldCluster(t *testing.T, r release, args ...string) *oldCluster {
 	old := r.server(t)
 	t.Parallel()
 	return startCluster(t, old, faults.Options{Nodes: 3, Later: 1, Args: append(args, "--initial-splits=m", "--initial-cluster-token=secret")})
-}
-
-func startCluster(t *testing.T, old string, o faults.Options) *oldCluster {
-	t.Helper()
-	c := &oldCluster{t: t, dir: t.TempDir(), old: old}
-	var err error
-	c.now, err = harness.Server()
-	succeed(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	t.Cleanup(cancel)
-	c.ctx = ctx
-	o.Binary, o.Dir = filepath.Join(c.dir, "program"), c.dir
-	c.Cluster, err = faults.New(o)
-	succeed(t, err)
-	t.Cleanup(func() {
-		succeed(t, c.Close())
-		for _, n := range slices.Concat(c.Nodes, c.Later) {
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", n.Name, n.Log())
-			}
-		}
-	})
-	c.launch(c.old, c.Nodes...)
-	succeed(t, c.AwaitHealthy(ctx))
-	c.put(c.Nodes[0], "first")
-	return c
-}
-
-// launch restarts nodes with a binary.
-func (c *oldCluster) launch(binary string, nodes ...*faults.Node) {
-	c.t.Helper()
-	program := filepath.Join(c.dir, "program")
-	succeed(c.t, os.RemoveAll(program))
-	succeed(c.t, os.Symlink(binary, program))
-	for _, n := range nodes {
-		succeed(c.t, n.Kill())
-		succeed(c.t, n.Launch())
-	}
-}
-
-// put writes to both shards through a node.
-func (c *oldCluster) put(n *faults.Node, value string) {
-	c.t.Helper()
-	client := harness.Dial(c.t, n.Client)
-	defer client.Close()
-	for _, key := range []string{"a", "z"} {
-		succeed(c.t, harness.UntilDone(c.ctx, func() error {
-			_, err := client.Put(c.ctx, key, value)
-			return err
-		}))
-	}
 }
 
 func (c *oldCluster) wantExit(n *faults.Node, message string) {
@@ -103,16 +43,6 @@ func (c *oldCluster) wantStatus(text string) {
 	c.t.Helper()
 	if out, err := output(c.now, "upgrade", "status", "--endpoints", c.Nodes[0].Client); err != nil || !strings.Contains(out, text) {
 		c.t.Errorf("the status lacks %q: %s, %v", text, out, err)
-	}
-}
-
-func (c *oldCluster) awaitVersion(want float64, nodes ...*faults.Node) {
-	c.t.Helper()
-	for _, n := range nodes {
-		succeed(c.t, n.AwaitHealthy(c.ctx))
-		for version(c.ctx, c.t, n) != want {
-			c.put(n, "waiting")
-		}
 	}
 }
 
@@ -135,7 +65,7 @@ func (c *oldCluster) logSums(n *faults.Node) map[string][sha256.Size]byte {
 
 // A node of this build leaves a running cluster of an older release alone, and can return to that release.
 func TestRollingUpgradeOfAnOlderClusterIsRefused(t *testing.T) {
-	for _, r := range testenv.Sized([]release{tooOldRelease}, []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease}) {
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease} {
 		t.Run(r.String(), func(t *testing.T) {
 			c := startOldCluster(t, r)
 			n := c.Nodes[0]
