@@ -51,7 +51,7 @@ func (r *Restore) StartAtClock(revision int64) { r.ClockAbove = max(revision, 1)
 func (r *Restore) planned() bool { return r != nil && (!r.Plan.IsZero() || r.NoQuotas) }
 
 func (r *Restore) hasNewSettings() bool {
-	return r != nil && r.Plan.Placement != r.Plan.Placement.Compatible()
+	return r != nil && r.Plan.Placement != r.Plan.Placement.Basic()
 }
 
 // Make creates the directory of a node that begins with a backup, which save writes. identity returns the node's

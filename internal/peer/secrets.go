@@ -11,8 +11,8 @@ import (
 type Key struct {
 	// Peer is the secret of members, and Join that of join requests and probes.
 	Peer, Join []byte
-	// Current marks the key for callers that name no accepted one. Release 1.0, which a node must
-	// still detect, names none.
+	// Current marks the key for callers that name no accepted one, such as the members of a cluster
+	// that is too old to join.
 	Current bool
 	// Valid ends when the node drops the key. The connections that proved it are then closed.
 	Valid context.Context //nolint:containedctx // the key's lifetime

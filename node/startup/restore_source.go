@@ -148,7 +148,7 @@ func PrepareRestore(c *config.Config, save func(io.Writer) error, of datadir.Res
 		}
 	}
 	shared := of
-	shared.Plan.Placement = of.Plan.Placement.Compatible() // release 1.0 must derive the same identity from the backup
+	shared.Plan.Placement = of.Plan.Placement.Basic() // every release must derive the same identity from the backup
 	how, err := json.Marshal(shared)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encode restore parameters: %w", err)

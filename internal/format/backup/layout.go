@@ -27,17 +27,18 @@ type Placement struct {
 	Window     int64 `json:"window,omitempty"`
 	SplitLoad  int64 `json:"split_load,omitempty"`
 	SplitBytes int64 `json:"split_bytes,omitempty"`
-	// SystemVoters is ignored by release 1.0.
+	// SystemVoters caps the voters of the system shard.
 	SystemVoters int `json:"system_voters,omitempty"`
-	// PreferredLeaders is ignored by release 1.0. A restored cluster sets it after its version allows that.
+	// PreferredLeaders is set in a restored cluster after its version allows that.
 	PreferredLeaders string `json:"preferred_leaders,omitempty"`
 }
 
-// Compatible returns the settings without those that release 1.0 ignores.
-func (p *Placement) Compatible() Placement {
-	old := *p
-	old.SystemVoters, old.PreferredLeaders = 0, ""
-	return old
+// Basic returns the settings without the cap on system voters and the leader preference. Those two need
+// data directory format 7, and a restored cluster's identity does not depend on them.
+func (p *Placement) Basic() Placement {
+	basic := *p
+	basic.SystemVoters, basic.PreferredLeaders = 0, ""
+	return basic
 }
 
 // DropUnfitVoterCap removes a cap on the system voters that the factor does not allow, and reports whether it did.
