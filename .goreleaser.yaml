@@ -54,7 +54,7 @@ nfpms:
       postremove: deploy/debian/postrm
 
 snapshot:
-  version_template: 1.2.0
+  version_template: 1.3.0
 
 changelog:
   disable: true

@@ -5,7 +5,7 @@
 
   <groupId>io.latchkey</groupId>
   <artifactId>latchkey-client</artifactId>
-  <version>1.2.0</version>
+  <version>1.3.0</version>
   <name>Latchkey client</name>
   <description>Distributed locks, semaphores and leader election on a Latchkey cluster</description>
   <url>https://github.com/latchkey-db/latchkey</url>

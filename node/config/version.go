@@ -12,7 +12,7 @@ import (
 )
 
 // Version is the release of the server, the packages, the chart and the clients. TestVersionsAgree checks its copies.
-const Version = "1.2.0"
+const Version = "1.3.0"
 
 func buildInfo() *debug.BuildInfo {
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -5,7 +5,7 @@ go 1.27.0
 toolchain go1.27.5
 
 require (
-	github.com/latchkey-db/latchkey v1.2.0
+	github.com/latchkey-db/latchkey v1.3.0
 	github.com/latchkey-db/latchkey/adapters/k8slock v0.0.0
 	go.etcd.io/etcd/api/v3 v3.7.5
 	go.etcd.io/etcd/client/v3 v3.7.5
