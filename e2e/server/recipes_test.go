@@ -5,6 +5,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -19,7 +20,9 @@ import (
 func TestRecipesGuide(t *testing.T) {
 	t.Parallel()
 	s := harness.NewProcess(t)
-	page := harness.OpenPage(t, "develop/jobs.md", "latchkey lock ", "latchkey lock --endpoints "+s.Addr+" ")
+	job := filepath.Join(t.TempDir(), "job.sh")
+	harness.Must(t, "job", os.WriteFile(job, []byte(`cd / && echo 'running the report'`), 0o600))
+	page := harness.OpenPage(t, "develop/jobs.md", "latchkey lock ", "latchkey lock --endpoints "+s.Addr+" ", "/usr/local/bin/report-job.sh", job)
 	page.Include("develop/elections.md")
 	if out := page.Run("leader"); !regexp.MustCompile(`leading with token \d+`).MatchString(out) {
 		t.Errorf("the leader printed %q", out)
@@ -55,7 +58,7 @@ exec /bin/date -d "@$NOW" "$@"`
 	run("the tick before it", 6*day, 0, 0)
 	run("a short pause", day, 29*time.Minute, 0)
 	run("a long pause", 2*day, 31*time.Minute, 1)
-	run("a job that exits with 75", 3*day, 0, 1, "echo running the report", `sh -c "exit 75"`)
+	run("a job that exits with 75", 3*day, 0, 1, "sh /usr/local/bin/report-job.sh", `sh -c "exit 75"`)
 
 	_, err := client.New(s.Client()).Acquire(t.Context(), "cron/report")
 	harness.Must(t, "an earlier run", err)
