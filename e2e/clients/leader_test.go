@@ -55,7 +55,10 @@ func TestLeaderExamples(t *testing.T) {
 				t.Errorf("the leader is %+v, %v; want %s with token %v", leader, err, name, token)
 			}
 			harness.Must(t, "signal", cmd.Process.Signal(syscall.SIGTERM))
-			t.Log("exit:", cmd.Wait()) // the status after a signal depends on the language
+			err := cmd.Wait()
+			if name != "java" && err != nil { // a JVM exits with the signal's status
+				t.Errorf("exit: %v", err)
+			}
 			if leader, err := observer.Leader(ctx, "scheduler"); !errors.Is(err, client.ErrNoLeader) {
 				t.Errorf("after the exit, the leader is %+v, %v; want none", leader, err)
 			}

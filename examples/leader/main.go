@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -37,7 +38,11 @@ func run(name string) error {
 	}
 	defer func() { _ = locks.Close(context.WithoutCancel(ctx)) }() // after an error, the lease expires
 
-	return locks.Lead(ctx, "scheduler", name, 10*time.Second, work)
+	err = locks.Lead(ctx, "scheduler", name, 10*time.Second, work)
+	if errors.Is(err, context.Cause(ctx)) {
+		return nil // a signal has stopped the program
+	}
+	return err
 }
 
 // work runs until ctx ends, which happens if the leadership may be lost.
