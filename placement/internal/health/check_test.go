@@ -93,6 +93,26 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// An operator lowers the factor to replace a node, and can forget to raise it again.
+func TestFactorThatSurvivesNoFailureIsAWarning(t *testing.T) {
+	for _, c := range []struct {
+		factor, draining int
+		want             bool
+	}{{0, 0, false}, {1, 0, true}, {2, 0, true}, {3, 0, false}, {2, 2, true}, {2, 3, false}} {
+		s := healthy()
+		s.State.Placement.Factor = c.factor
+		for id := uint64(5); id > uint64(5-c.draining); id-- {
+			n := s.State.Nodes[id]
+			n.Draining = true
+			s.State.Nodes[id] = n
+		}
+		warnings := fmt.Sprint(Check(s, nil).GetWarnings())
+		if got := strings.Contains(warnings, "--replication-factor 3"); got != c.want {
+			t.Errorf("%+v: got the warnings %s", c, warnings)
+		}
+	}
+}
+
 func TestReplacedMemberIsAwaited(t *testing.T) {
 	s := healthy()
 	s.State.Nodes[3] = system.NodeRecord{ID: 3, Name: "n3-replaced", DataDirID: "i", Leaving: true, Replaced: true}
