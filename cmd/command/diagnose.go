@@ -69,7 +69,7 @@ func (c *connection) explainPing(err error) string {
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		return "is up, but has no quorum; latchkey check names the missing members"
 	case code == codes.DeadlineExceeded:
-		return "does not respond; the node may be starting, paused or behind a firewall"
+		return "does not respond; the node may be starting, paused or behind a firewall, so check its log"
 	case code != codes.Unavailable && code != codes.Unknown:
 		return "is up and has a leader"
 	case strings.Contains(text, "connection refused"):
