@@ -39,7 +39,7 @@ func openGuide(t *testing.T, pages ...string) *guide {
 	g.Run("ca")
 	g.Run("certificates")
 	g.Run("token")
-	for line := range strings.Lines(g.Run("connect", "=ca.crt", "=ca.crt; env")) {
+	for line := range strings.Lines(g.Run("connect", `/ca.crt"`, `/ca.crt"; env`)) {
 		if strings.HasPrefix(line, "ETCDCTL_") {
 			g.Env = append(g.Env, strings.TrimSpace(line))
 		}

@@ -49,7 +49,7 @@ func TestOperations(t *testing.T) {
 			t.Fatalf("%d restarts, want %d", restarts, i)
 		}
 	}
-	if out := g.Run("version"); !strings.Contains(out, g.hosts+"1") || !strings.Contains(out, "latchkey_cluster_version ") {
+	if out := g.Run("version"); !strings.Contains(out, "No upgrade is pending") || !strings.Contains(out, "latchkey_cluster_version ") {
 		t.Errorf("versions: %s", out)
 	}
 	if out := g.Run("compact"); !strings.Contains(out, "compacted revision") {
