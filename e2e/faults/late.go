@@ -60,8 +60,9 @@ func (n *Network) Delay(node int, hold func() time.Duration) (l *Late, err error
 			continue
 		}
 		for _, way := range [][2]int{{i, node}, {node, i}} {
-			l.ways[way] = make(chan []byte, lateQueue)
-			l.wg.Go(func() { l.deliver(l.ways[way], l.devices[way[1]]) })
+			packets := make(chan []byte, lateQueue)
+			l.ways[way] = packets
+			l.wg.Go(func() { l.deliver(packets, l.devices[way[1]]) })
 		}
 	}
 	for i := range l.devices {
