@@ -16,7 +16,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/internal/format/backup"
 )
 
 // The third release restores to 16-digit revisions, in a directory of format 4. Tokens keep growing after
@@ -29,14 +28,16 @@ func TestSixteenDigitTokensOnlyGrow(t *testing.T) {
 	defer cancel()
 	dir := t.TempDir()
 	program, low, high := filepath.Join(dir, "program"), filepath.Join(dir, "low"), filepath.Join(dir, "high")
-	var empty bytes.Buffer
-	succeed(t, backup.Save(&empty, 7, func(*backup.Writer) error { return nil }))
-	succeed(t, errors.Join(os.WriteFile(low, empty.Bytes(), 0o600), os.Symlink(before, program)))
+	succeed(t, os.Symlink(before, program))
 
-	restored := func(file string, flags ...string) *faults.Cluster {
+	empty := func() *faults.Cluster {
 		c, err := faults.New(faults.Options{Binary: program, Nodes: 1, Dir: t.TempDir()})
 		succeed(t, err)
 		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+	restored := func(file string, flags ...string) *faults.Cluster {
+		c := empty()
 		succeed(t, c.Nodes[0].Restore(ctx, file, flags...))
 		return c
 	}
@@ -52,7 +53,12 @@ func TestSixteenDigitTokensOnlyGrow(t *testing.T) {
 		highest = put.Header.Revision
 	}
 
-	c := restored(low)
+	// The release cannot read this build's backups, so it takes the first one itself.
+	c := empty()
+	succeed(t, c.Start(ctx))
+	saveBackup(ctx, t, c.Nodes[0], low)
+	succeed(t, c.Close())
+	c = restored(low)
 	grows("restore by the release", c)
 	saveBackup(ctx, t, c.Nodes[0], high)
 	succeed(t, errors.Join(c.Close(), os.Remove(program), os.Symlink(now, program)))
