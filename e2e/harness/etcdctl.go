@@ -6,10 +6,11 @@ import (
 	"sync"
 )
 
-// AddEtcd makes etcd and etcdutl available to the page's commands.
+// AddEtcd makes etcd and etcdutl available to the page's commands. The root module builds etcd, because its tests
+// have compiled most of it already.
 func (p *Page) AddEtcd() {
 	p.tb.Helper()
-	Must(p.tb, "etcd", buildShared(filepath.Join("..", "..", "bench", "peers"), "go.etcd.io/etcd/server/v3", filepath.Join(p.Bin, "etcd")))
+	Must(p.tb, "etcd", buildShared(".", "go.etcd.io/etcd/server/v3", filepath.Join(p.Bin, "etcd")))
 	Must(p.tb, "etcdutl", buildShared(filepath.Join("..", "..", "tools"), "go.etcd.io/etcd/etcdutl/v3", filepath.Join(p.Bin, "etcdutl")))
 }
 
