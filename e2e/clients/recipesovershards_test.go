@@ -148,15 +148,8 @@ func leasingOverShards(t *testing.T, p *harness.Process, c *clientv3.Client) {
 	counter := func(i int) string { return fmt.Sprintf("k/%d", i%counters) }
 	var wg sync.WaitGroup
 	for g := range clients {
+		kv := openCache(t, p)
 		wg.Go(func() {
-			own := p.Client()
-			defer own.Close()
-			kv, end, err := leasing.NewKV(own, "leases/")
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer end()
 			for n := range rounds {
 				for i := range counters {
 					if err := countUp(t.Context(), kv, counter(i+g)); err != nil {
@@ -179,14 +172,7 @@ func leasingOverShards(t *testing.T, p *harness.Process, c *clientv3.Client) {
 		}
 	}
 	// A deletion over all, which asks for the leases back, leaves nothing in any cache.
-	cached, end, err := leasing.NewKV(c, "leases/")
-	harness.Must(t, "leasing", err)
-	defer end()
-	other := p.Client()
-	defer other.Close()
-	deleting, endOther, err := leasing.NewKV(other, "leases/")
-	harness.Must(t, "leasing", err)
-	defer endOther()
+	cached, deleting := openCache(t, p), openCache(t, p)
 	for i := range counters {
 		value(t, cached, counter(i))
 	}
@@ -200,6 +186,18 @@ func leasingOverShards(t *testing.T, p *harness.Process, c *clientv3.Client) {
 			t.Errorf("%s is cached as %q, though it is deleted", counter(i), got)
 		}
 	}
+}
+
+// openCache returns a caching client that stays open until the test ends. A closed one would block
+// the writers of its keys until its lease expires, which takes a minute.
+func openCache(t *testing.T, p *harness.Process) clientv3.KV {
+	t.Helper()
+	c := p.Client()
+	t.Cleanup(func() { _ = c.Close() })
+	kv, end, err := leasing.NewKV(c, "leases/")
+	harness.Must(t, "leasing", err)
+	t.Cleanup(end)
+	return kv
 }
 
 // countUp adds one to a counter unless another does.
