@@ -12,8 +12,8 @@ import (
 
 const (
 	// latestCommit is the release from which a rolling upgrade works, and previousCommit the one before it.
-	latestCommit   = "4b36292"
-	previousCommit = "b1330f2"
+	latestCommit   = "4b338f0"
+	previousCommit = "4b36292"
 	// firstChartCommit has chart 0.1, which leaves the update to Kubernetes.
 	firstChartCommit = "9a75e2c"
 

@@ -31,13 +31,14 @@ const (
 	fifthRelease   release = "7211a4c9c2490f5fde5299ed9eff21a64a1d2ff1" // 1.0
 	sixthRelease   release = "b1330f2cd39c0a505638df1ba877654310f64f51" // 1.1
 	seventhRelease release = "4b36292a96c0cce82ca94b76b22504c35c7e4f7e" // 1.2
+	eighthRelease  release = "4b338f0b35018e3333b0cf2d75175e9efe28a5cd" // 1.3
 
 	// Only the soak tier builds other releases than this one.
-	latestRelease = seventhRelease
+	latestRelease = eighthRelease
 )
 
 // latestVersion is the cluster version of latestRelease.
-const latestVersion = 16
+const latestVersion = 17
 
 // String returns the abbreviated commit.
 func (r release) String() string { return string(r[:7]) }

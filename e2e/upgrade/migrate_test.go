@@ -33,7 +33,7 @@ func succeed(t *testing.T, err error) {
 func TestDirectoriesOfEveryRelease(t *testing.T) {
 	now, err := harness.Server()
 	succeed(t, err)
-	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease} {
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease, eighthRelease} {
 		for _, l := range layoutsOf(r) {
 			t.Run(fmt.Sprintf("%s/%+v", r, l), func(t *testing.T) {
 				old := r.server(t) // before Parallel, so that no cluster runs beside the compiler

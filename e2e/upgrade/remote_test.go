@@ -19,8 +19,8 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// Six nodes hold two shards, so that each is a gateway to a remote shard. The load is concurrent enough for batches,
-// which only the new cluster version allows. The operator's commands of this build work in the mixed cluster.
+// Six nodes hold two shards, so that each is a gateway to a remote shard. The load is concurrent enough for batches.
+// The operator's commands of this build work in the mixed cluster.
 func TestUpgradeWithRemoteShards(t *testing.T) {
 	r := startRolling(t, faults.Options{Nodes: 6, Args: []string{"--initial-splits=m", "--replication-factor=3"}})
 	// With this threshold, usage looks for a split key in each shard.
@@ -37,10 +37,9 @@ func TestUpgradeWithRemoteShards(t *testing.T) {
 		r.checkRemoteWrites()
 		switch upgraded {
 		case 1:
-			r.checkCommands(upgraded, 0)
-			r.checkOldLeader()
+			r.checkCommands(0)
 		case len(r.Nodes) - 2:
-			r.checkCommands(upgraded, len(r.Nodes)-1)
+			r.checkCommands(len(r.Nodes) - 1)
 		}
 	})
 	r.checkRemoteWrites()
@@ -133,13 +132,13 @@ func (r *rolling) checkRemoteGroups() {
 }
 
 // checkCommands runs the operator's commands through an upgraded node and an old one, while placement runs on a given node.
-func (r *rolling) checkCommands(upgraded, placement int) {
+func (r *rolling) checkCommands(placement int) {
 	r.t.Helper()
 	r.runPlacementOn(placement)
 	first, last := r.Nodes[0], r.Nodes[len(r.Nodes)-1]
 	status := []string{`Shards: +2, `, `WRITES/S +CPU\n`}
-	for _, n := range r.Nodes[upgraded:] {
-		status = append(status, `(?m)^`+n.Name+` .* [\d.]+ +-$`)
+	for _, n := range r.Nodes {
+		status = append(status, `(?m)^`+n.Name+` .* \d+% of `)
 	}
 	for _, through := range []*faults.Node{first, last} {
 		r.prints(through, "placement status", status...)
@@ -160,14 +159,6 @@ func (r *rolling) runPlacementOn(node int) {
 		}
 		return err
 	})
-}
-
-// checkOldLeader requires that the first node, as the only upgraded one, shows which figures the leader of its remote
-// shard does not report. Placement must run there.
-func (r *rolling) checkOldLeader() {
-	r.t.Helper()
-	r.prints(r.Nodes[0], "placement status", `(?m)^n1 .* \d+% of `, `WRITE LATENCY\n`, `(?m)^\d+ +n[2-6] +[\d.]+ +-$`)
-	r.prints(r.Nodes[0], "usage", `(?m)^\d+ +[\d.]+ +none: its leader does not sample its writes; .* upgrade that node$`)
 }
 
 // prints runs a command of this build until its output matches all patterns.
