@@ -186,13 +186,15 @@ func TestRestoredNodeCannotStartAlone(t *testing.T) {
 	}
 }
 
+// The cluster starts at the backup's version, or at the oldest that this binary serves.
 func TestAutoRestoreFinalizesNoHeldUpgrade(t *testing.T) {
 	t.Parallel()
-	const held = system.Version - 1
+	const saved = system.Version - 1
+	const held = max(saved, system.OldestVersion)
 	c, dir := newRestoring(t, 3)
 	var file bytes.Buffer
 	check(t, backup.Save(&file, 1, func(b *backup.Writer) error {
-		b.ClusterVersion(held)
+		b.ClusterVersion(saved)
 		return nil
 	}))
 	storeBackup(t, dir, time.Hour, file.Bytes())

@@ -15,6 +15,9 @@ import (
 func TestHoldOutlastsALostVolume(t *testing.T) {
 	t.Parallel()
 	const held = system.Version - 1
+	if held < system.OldestVersion {
+		t.Skip("this binary serves only one cluster version, so it has none to hold")
+	}
 	c, dir := newRestoring(t, 3)
 	var file bytes.Buffer
 	check(t, backup.Save(&file, 1, func(b *backup.Writer) error {

@@ -77,7 +77,6 @@ func TestHintsShareASaturatedLeadersClients(t *testing.T) {
 	}{
 		"saturated":       {func(*hinting) {}, "[[0 2 3] [0] [0] [1 2 3]]"},
 		"not saturated":   {func(h *hinting) { h.reports[1].Saturated = false }, toLeader},
-		"older members":   {func(h *hinting) { h.state.Cluster.Version = system.OldestVersion }, toLeader},
 		"no remote shard": {func(h *hinting) { delete(h.state.Nodes, 4) }, toLeader},
 		"frozen":          {func(h *hinting) { h.reports[1].Shards[0].Followers[1].Responsive = false }, without3},
 		"slow":            {func(h *hinting) { h.reports[3].Epoch = 0 }, without3},

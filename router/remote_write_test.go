@@ -23,14 +23,11 @@ func gatewayOf(t *testing.T, state system.State) *Router {
 	return r
 }
 
-// A provider of release 1.2 rejects a batch in a way that leaves its outcome unknown.
-func TestRemoteBatchesNeedTheClusterVersion(t *testing.T) {
-	for version, want := range map[uint32]bool{system.OldestVersion: false, system.Version: true} {
-		r := gatewayOf(t, system.State{Cluster: system.ClusterRecord{Version: version}})
-		id, local := r.BatchShard([]byte("a"))
-		if batchable := r.routes().shards[two[0].Shard].batchable(new(pb.PutRequest)); batchable != want || (id != 0) != want || local {
-			t.Errorf("version %d: batchable %t, groups on shard %d, local %t", version, batchable, id, local)
-		}
+func TestWritesToARemoteShardAreBatched(t *testing.T) {
+	r := gatewayOf(t, system.State{Cluster: system.ClusterRecord{Version: system.Version}})
+	id, local := r.BatchShard([]byte("a"))
+	if batchable := r.routes().shards[two[0].Shard].batchable(new(pb.PutRequest)); !batchable || id == 0 || local {
+		t.Errorf("batchable %t, groups on shard %d, local %t", batchable, id, local)
 	}
 }
 

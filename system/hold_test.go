@@ -31,6 +31,34 @@ func TestHeldVersion(t *testing.T) {
 		if got := c.versionToAnnounce(); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
 		}
+		c.ReleaseHold()
+		if got := c.versionToAnnounce(); got != Version {
+			t.Errorf("%s: %d after the hold, want %d", name, got, Version)
+		}
+	}
+}
+
+func TestHoldKeepsNoRestoredClusterOutdated(t *testing.T) {
+	for restored, want := range map[uint32]uint32{0: Version, OldestVersion - 1: OldestVersion, OldestVersion: OldestVersion, Version + 1: Version} {
+		if held, free := FoundingVersion(true, restored), FoundingVersion(false, restored); held != want || free != Version {
+			t.Errorf("a backup of version %d: %d with a hold and %d without, want %d and %d", restored, held, free, want, Version)
+		}
+	}
+}
+
+// The members run the next release, and the only one that holds the version loses its volume.
+func TestReplacementOfAHoldingMemberRaisesNothing(t *testing.T) {
+	c, made := startOracle(t, func(string) {}), cluster(10)
+	made.Nodes = []NodeRecord{{ID: 1, Name: "a", DataDirID: "a", Version: Version + 1}, {ID: 2, Name: "b", DataDirID: "lost", Version: Version}}
+	if _, err := c.propose(t.Context(), kindBootstrap, made); err != nil {
+		t.Fatal(err)
+	}
+	successor := NodeRecord{Name: "b", PeerURLs: []string{"http://b:1"}, DataDirID: "empty", Version: Version + 1}
+	if err := c.EnterMember(t.Context(), successor, 2, 0); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := c.State().memberAt(successor.PeerURLs); got.Version != Version {
+		t.Errorf("the successor has the version %d before its announcement, want %d", got.Version, Version)
 	}
 }
 

@@ -8,12 +8,8 @@ import (
 
 // See "Raising an older cluster" in docs/design/versions.md.
 
-const (
-	// RaisingVersion is the lowest cluster version whose binaries can apply the command of RaiseVersion.
-	RaisingVersion = 17
-	// kindRaise carries a raiseCommand.
-	kindRaise kind = 34
-)
+// kindRaise carries a raiseCommand.
+const kindRaise kind = 34
 
 // ErrOutdated is returned for every change except RaiseVersion while the cluster version is below OldestVersion.
 var ErrOutdated = errors.New("the cluster version is too low for this binary")
@@ -29,7 +25,7 @@ type raiseCommand struct {
 func (s *State) Outdated() bool { return s.Cluster.ID != 0 && s.Cluster.Version < OldestVersion }
 
 // RaiseVersion raises the cluster version to OldestVersion, unless it is that high. It needs only a quorum, and cannot
-// be undone. It stops every member that supports less than RaisingVersion, so the caller must first check that none runs.
+// be undone. It stops every member that supports less, so the caller must first check that none runs.
 func (c *Cluster) RaiseVersion(ctx context.Context, migrated bool) error {
 	if _, err := c.propose(ctx, kindRaise, raiseCommand{Version: OldestVersion, Migrated: migrated}); err != nil {
 		return fmt.Errorf("raise the cluster version: %w", err)

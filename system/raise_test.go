@@ -13,11 +13,12 @@ func TestRaiseCommand(t *testing.T) {
 		migrated bool
 		want     ClusterRecord
 	}{
-		"release 1.1":            {ClusterRecord{Version: 15, Created: 10}, false, ClusterRecord{Version: 16, Created: 10}},
-		"release 0.2":            {ClusterRecord{Version: 7}, false, ClusterRecord{Version: 16}},
-		"release 0.1":            {ClusterRecord{Version: 1}, true, ClusterRecord{Version: 16}},
-		"a member never started": {ClusterRecord{Version: 1}, false, ClusterRecord{Version: 16, Created: 16}},
-		"a late duplicate":       {ClusterRecord{Version: 17, Created: 10}, false, ClusterRecord{Version: 17, Created: 10}},
+		"release 1.2":            {ClusterRecord{Version: 16, Created: 16}, false, ClusterRecord{Version: OldestVersion, Created: 16}},
+		"release 1.1":            {ClusterRecord{Version: 15, Created: 10}, false, ClusterRecord{Version: OldestVersion, Created: 10}},
+		"release 0.2":            {ClusterRecord{Version: 7}, false, ClusterRecord{Version: OldestVersion}},
+		"release 0.1":            {ClusterRecord{Version: 1}, true, ClusterRecord{Version: OldestVersion}},
+		"a member never started": {ClusterRecord{Version: 1}, false, ClusterRecord{Version: OldestVersion, Created: OldestVersion}},
+		"a late duplicate":       {ClusterRecord{Version: Version, Created: 10}, false, ClusterRecord{Version: Version, Created: 10}},
 	} {
 		s, made := newSystem(t), cluster(10)
 		made.Cluster.Version, made.Cluster.Created = tc.before.Version, tc.before.Created
@@ -34,7 +35,7 @@ func TestRaiseCommand(t *testing.T) {
 func TestOutdatedClusterTakesOnlyTheRaise(t *testing.T) {
 	c, made := startOracle(t, func(string) {}), cluster(10)
 	self := NodeRecord{ID: 1, Name: "a", DataDirID: "directory"}
-	made.Cluster.Version, made.Nodes = 15, []NodeRecord{{ID: 1, Version: 15}, {ID: 2, Version: 15}}
+	made.Cluster.Version, made.Nodes = 16, []NodeRecord{{ID: 1, Version: 16}, {ID: 2, Version: 16}}
 	if _, err := c.propose(t.Context(), kindBootstrap, made); err != nil {
 		t.Fatal(err)
 	}

@@ -79,7 +79,7 @@ func (u *upgrader) show(status *upgradeStatus) error {
 	case version < system.OldestVersion:
 		u.out.row(fmt.Sprintf("The cluster version is %d. A rolling upgrade to this binary needs %d; see docs/operate/upgrading.md.", version, system.OldestVersion))
 	case raised:
-		u.out.row(fmt.Sprintf("The cluster version is %d, and cannot be rolled back. It rises further when every member has been upgraded or removed.", version))
+		u.out.row(fmt.Sprintf("The cluster version is %d, and cannot be rolled back. A member has missed the upgrade; start it with the new binary, or remove it.", version))
 	case newest > version:
 		u.out.row(fmt.Sprintf("The cluster version is %d. The upgrade to %d is not final, and can be rolled back to a release that supports %[1]d.", version, newest))
 	default:

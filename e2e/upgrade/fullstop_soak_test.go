@@ -4,6 +4,7 @@ package upgrade
 
 import (
 	"crypto/sha256"
+	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -20,8 +21,11 @@ import (
 
 const (
 	// tooOldRelease is the last release that needs a full stop.
-	tooOldRelease = sixthRelease
-	tooOld        = "the cluster is older than a finalized 1.2"
+	tooOldRelease = seventhRelease
+	tooOldVersion = 16
+
+	tooOld           = "the cluster is older than a finalized 1.3"
+	waitingForQuorum = "waiting for a quorum"
 )
 
 // startOldCluster starts three nodes with two shards, for a parallel test.
@@ -63,25 +67,52 @@ func (c *oldCluster) logSums(n *faults.Node) map[string][sha256.Size]byte {
 	return sums
 }
 
+// wantRefusal starts a stopped node with this build, which must exit without a change.
+func (c *oldCluster) wantRefusal(n *faults.Node) {
+	c.t.Helper()
+	before := c.logSums(n)
+	c.launch(c.now, n)
+	c.wantExit(n, tooOld)
+	if !maps.Equal(before, c.logSums(n)) {
+		c.t.Errorf("%s has changed its identity or its Raft logs", n.Name)
+	}
+}
+
 // A node of this build leaves a running cluster of an older release alone, and can return to that release.
 func TestRollingUpgradeOfAnOlderClusterIsRefused(t *testing.T) {
-	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease} {
+	for _, r := range []release{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease, sixthRelease, seventhRelease} {
 		t.Run(r.String(), func(t *testing.T) {
 			c := startOldCluster(t, r)
 			n := c.Nodes[0]
 			succeed(t, n.Kill())
 			c.put(c.Nodes[1], "without n1")
-			before := c.logSums(n)
-			c.launch(c.now, n)
-			c.wantExit(n, tooOld)
-			if !maps.Equal(before, c.logSums(n)) {
-				t.Error("the node has changed its identity or its Raft logs")
-			}
+			c.wantRefusal(n)
 			c.launch(c.old, n)
 			succeed(t, c.AwaitHealthy(c.ctx))
 			c.put(n, "back")
 		})
 	}
+}
+
+// A node that waits for a quorum does not report its version yet. The raise would stop it for good.
+func TestStartingNodeOfAnOlderClusterPreventsTheRaise(t *testing.T) {
+	c := startOldCluster(t, tooOldRelease)
+	succeed(t, c.Close())
+	starting := c.Nodes[2]
+	starting.AddFlags("--experimental-initial-corrupt-check") // or it would soon serve from local data
+	earlier := strings.Count(starting.Log(), waitingForQuorum)
+	c.launch(c.old, starting)
+	succeed(t, harness.UntilDone(c.ctx, func() error {
+		if strings.Count(starting.Log(), waitingForQuorum) <= earlier {
+			return errors.New("the old node does not wait for a quorum")
+		}
+		return nil
+	}))
+	for _, n := range c.Nodes[:2] {
+		c.wantRefusal(n)
+	}
+	c.launch(c.old, c.Nodes[:2]...)
+	c.awaitVersion(tooOldVersion, c.Nodes...)
 }
 
 func TestEmptyNodeDoesNotJoinAnOlderCluster(t *testing.T) {
@@ -101,17 +132,43 @@ func TestEmptyNodeDoesNotJoinAnOlderCluster(t *testing.T) {
 	}
 }
 
-// The members run the latest release, but a dead member has kept the cluster version down.
+// The members run the latest release, but a dead member or a hold has kept the cluster version down. The refusal
+// leaves the way open both to a rollback and to the end of that upgrade.
 func TestRollingUpgradeOfAnUnfinishedUpgradeIsRefused(t *testing.T) {
-	latest := latestRelease.server(t)
-	c := startOldCluster(t, tooOldRelease)
-	succeed(t, c.Close())
-	c.launch(latest, c.Nodes[:2]...)
-	c.put(c.Nodes[1], "latest")
-	c.launch(c.now, c.Nodes[0])
-	c.wantExit(c.Nodes[0], tooOld)
-	c.launch(latest, c.Nodes...)
-	c.awaitVersion(latestVersion, c.Nodes...)
+	for name, tc := range map[string]struct {
+		alive int
+		flag  string
+	}{
+		"a dead member": {2, "--hold-cluster-version=false"},
+		"a hold":        {3, "--hold-cluster-version"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			latest := latestRelease.server(t)
+			c := startOldCluster(t, tooOldRelease, tc.flag)
+			succeed(t, c.Close())
+			n, alive := c.Nodes[0], c.Nodes[:tc.alive]
+			c.launch(latest, alive...)
+			c.put(c.Nodes[1], "latest")
+			for _, flag := range []string{"--hold-cluster-version", "--hold-cluster-version=false"} {
+				succeed(t, n.Kill())
+				n.AddFlags(flag)
+				c.wantRefusal(n)
+			}
+			c.launch(c.old, n)
+			c.awaitVersion(tooOldVersion, alive...)
+
+			c.launch(latest, c.Nodes...)
+			succeed(t, harness.UntilDone(c.ctx, func() error {
+				_, err := output(latest, "upgrade", "finalize", "--endpoints", n.Client)
+				return err
+			}))
+			c.awaitVersion(latestVersion, c.Nodes...)
+			_, err := n.Terminate()
+			succeed(t, err)
+			c.launch(c.now, n)
+			c.awaitVersion(latestVersion, n)
+		})
+	}
 }
 
 func TestFullStopWithADeadMember(t *testing.T) {
@@ -123,7 +180,7 @@ func TestFullStopWithADeadMember(t *testing.T) {
 		locks.clients = append(locks.clients, client)
 	}
 	locks.check(c.ctx, len(locks.clients))
-	c.wantStatus("A rolling upgrade to this binary needs 16")
+	c.wantStatus("A rolling upgrade to this binary needs 17")
 	succeed(t, c.Close())
 	alive, dead := c.Nodes[:2], c.Nodes[2]
 

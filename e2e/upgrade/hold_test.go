@@ -22,10 +22,15 @@ import (
 // Under load, a held cluster is upgraded, splits a shard, replaces a node, and is rolled back. It is then upgraded
 // again and finalized, after which the latest release refuses to start, unless it has this build's cluster version.
 func TestHoldRollBackAndFinalize(t *testing.T) {
-	old := latestRelease.server(t)
-	t.Parallel()
 	now, err := harness.Server()
 	succeed(t, err)
+	holdRollBackAndFinalize(t, now, system.Version)
+}
+
+// holdRollBackAndFinalize upgrades the latest release to the binary now, whose highest cluster version is supported.
+func holdRollBackAndFinalize(t *testing.T, now string, supported float64) {
+	old := latestRelease.server(t)
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -82,11 +87,11 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	locks := &heldLocks{t: t, clients: clients}
 	locks.check(ctx, len(c.Nodes))
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
-	pending := before < system.Version
+	pending := before < supported
 
 	roll(held, c.Nodes[:2]...)
 	if pending {
-		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %d", before, system.Version))
+		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %v", before, supported))
 	}
 	expect("check --stop n2", "It is safe to stop n2")
 	roll(held, last)
@@ -98,7 +103,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	succeed(t, c.Leave(ctx, clients[0], last))
 	succeed(t, c.Join(ctx, clients[0], last, false))
 	if pending {
-		expect("upgrade status", fmt.Sprintf(`(n\d +%d +%v +true\n){3}.*can be rolled back`, system.Version, before))
+		expect("upgrade status", fmt.Sprintf(`(n\d +%v +%v +true\n){3}.*can be rolled back`, supported, before))
 	}
 	locks.check(ctx, len(c.Nodes))
 	busy(ctx, t, report)
@@ -118,11 +123,11 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 
 	roll(held, c.Nodes...)
 	for range 2 {
-		expect("upgrade finalize", fmt.Sprintf("version is %d. No upgrade is pending", system.Version))
+		expect("upgrade finalize", fmt.Sprintf("version is %v. No upgrade is pending", supported))
 	}
 	locks.check(ctx, len(c.Nodes))
 	if pending {
-		for version(ctx, t, last) != system.Version {
+		for version(ctx, t, last) != supported {
 			locks.check(ctx, len(c.Nodes))
 		}
 		launch(old, last)

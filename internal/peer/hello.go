@@ -81,7 +81,7 @@ type Membership struct {
 	// Initial is a digest of the cluster's initial members. It is 0 for a node that joined, or runs
 	// an old release.
 	Initial uint64 `json:"initial,omitempty"`
-	// FoundingVersion is the highest version at which the node would create a cluster. Releases up to 1.1 send none, and 1.2 sends none in a cluster from format 1.
+	// FoundingVersion is the highest version at which the node would create a cluster. It is 0 if an old release sends none.
 	FoundingVersion uint32 `json:"founding_version,omitempty"`
 	// Held says that the node must not create a cluster yet: it was refused at an earlier start, or waits for all its peers.
 	Held bool `json:"held,omitempty"`

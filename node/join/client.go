@@ -106,11 +106,11 @@ func (j *Client) send(ctx context.Context, urls []string) (r response, err error
 	return r, err
 }
 
-// checkRelease returns member.ErrOldCluster if the member at urls runs a release before 1.2, whose handshake has no
-// founding version. Release 1.2 omits that in a cluster from format 1, so such a cluster passes.
+// checkRelease returns member.ErrOldCluster if the handshake of the member at urls shows that its cluster is outdated.
+// Not every member shows that; see the failure cases in docs/design/versions.md.
 func (j *Client) checkRelease(ctx context.Context, urls []string) error {
 	r, err := j.statusClient().send(ctx, urls)
-	if err == nil && r.member.Cluster != 0 && r.member.FoundingVersion == 0 && !r.used.Migrated {
+	if err == nil && r.member.Cluster != 0 && r.member.FoundingVersion < system.OldestVersion {
 		return member.OldMemberError(redact.URLs(urls[0]))
 	}
 	return nil

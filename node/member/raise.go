@@ -18,10 +18,10 @@ import (
 // See "Raising an older cluster" in docs/design/versions.md.
 
 // ErrOldCluster is returned for a node that has left its cluster unchanged, because it may not raise its version.
-var ErrOldCluster = errors.New("the cluster is older than a finalized 1.2")
+var ErrOldCluster = errors.New("the cluster is older than a finalized 1.3")
 
 // viaLatestRelease is the remedy for ErrOldCluster that avoids an outage.
-const viaLatestRelease = "upgrade to 1.2 and run latchkey upgrade finalize first (see docs/operate/upgrading.md)"
+const viaLatestRelease = "upgrade to 1.3 and run latchkey upgrade finalize first (see docs/operate/upgrading.md)"
 
 // OldMemberError returns the ErrOldCluster of a node that has met a running member of an earlier release.
 func OldMemberError(member string) error {
@@ -37,22 +37,29 @@ func HeldError(member string) error {
 
 // peerVersion is a member's response to remote.Version.
 type peerVersion struct {
+	// Versions is zero for a release that lacks the call, or that does not serve it while it starts.
+	remote.Versions
+
 	node uint64
-	// supported is an upper bound for a node that is still starting, and 0 for a release that lacks the call.
-	supported uint32
-	hold      bool
 	// err is nil if the member has responded.
 	err error
 }
 
-// CheckPeers fails if a member runs a release before 1.2, unless the stored cluster version rules that out. It is called
-// before Open, and changes nothing.
+// excludes reports whether this binary must not run beside the member. outdated is system.State.Outdated.
+func (v peerVersion) excludes(outdated bool) bool {
+	// A member that may serve an outdated cluster would survive the raise, but the raise would end its rollback.
+	return v.err == nil && (v.Supported < system.OldestVersion || outdated && v.Oldest < system.OldestVersion)
+}
+
+// CheckPeers fails if a member of an earlier release runs, unless the cluster may have a version that this binary
+// serves. It is called before Open, and changes nothing.
 func (m *Member) CheckPeers(ctx context.Context, network peer.Network) error {
-	if m.Roster.State().Cluster.Version >= system.OldestVersion {
+	stored := m.Roster.State()
+	if stored.Cluster.Version >= system.OldestVersion {
 		return nil
 	}
 	for _, v := range m.askVersions(ctx, network, false) {
-		if v.err == nil && v.supported < system.OldestVersion {
+		if v.excludes(stored.Outdated()) {
 			return OldMemberError(m.Roster.Name(v.node))
 		}
 	}
@@ -67,8 +74,9 @@ func (m *Member) raiseVersion(ctx context.Context) error {
 	if !m.Cluster.State().Outdated() {
 		return nil // another member has raised the version
 	}
+	own := remote.Versions{Supported: system.Version, Oldest: system.OldestVersion, Hold: m.c.HoldVersion}
 	// This node comes first, so that an error names its own flag.
-	versions = slices.Insert(versions, 0, peerVersion{node: m.Roster.self, supported: system.Version, hold: m.c.HoldVersion})
+	versions = slices.Insert(versions, 0, peerVersion{Versions: own, node: m.Roster.self})
 	_, replicas := m.Cluster.Replica().Voters()
 	var voters []uint64
 	for replicaID := range replicas {
@@ -93,13 +101,13 @@ func (m *Member) raiseVersion(ctx context.Context) error {
 // forbids the raise, and false postpones it.
 func mayRaise(versions []peerVersion, voters []uint64, name func(node uint64) string) (bool, error) {
 	for _, v := range versions {
-		if v.err == nil && v.supported < system.RaisingVersion {
+		if v.excludes(true) {
 			return false, OldMemberError(name(v.node))
 		}
 	}
 	votes := 0
 	for _, v := range versions {
-		if v.hold {
+		if v.Hold {
 			return false, HeldError(name(v.node))
 		}
 		if v.err == nil && slices.Contains(voters, v.node) {
@@ -133,12 +141,10 @@ func (m *Member) askVersions(ctx context.Context, mesh remote.Mesh, retry bool) 
 
 func askVersion(ctx context.Context, mesh remote.Mesh, node uint64) peerVersion {
 	v := peerVersion{node: node}
-	v.supported, v.hold, v.err = remote.Version(ctx, mesh, node, 0)
-	switch {
-	case errors.Is(v.err, errors.ErrUnsupported):
+	v.Versions, v.err = remote.Version(ctx, mesh, node, 0)
+	// Releases up to 1.2 return raft.ErrStopped until they serve. Later ones respond as soon as they take calls.
+	if errors.Is(v.err, errors.ErrUnsupported) || errors.Is(v.err, raft.ErrStopped) {
 		v.err = nil
-	case errors.Is(v.err, raft.ErrStopped): // releases up to 1.2 respond so until they serve
-		v.supported, v.err = system.OldestVersion, nil
 	}
 	return v
 }

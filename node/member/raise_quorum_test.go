@@ -1,12 +1,6 @@
 package member
 
-import (
-	"fmt"
-	"testing"
-
-	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/system"
-)
+import "testing"
 
 // Half of the voters are not enough, because the other half may still run an earlier release behind a partition.
 func TestRaiseNeedsAMajorityOfVoters(t *testing.T) {
@@ -15,13 +9,13 @@ func TestRaiseNeedsAMajorityOfVoters(t *testing.T) {
 			var voters []uint64
 			var versions []peerVersion
 			for node := uint64(1); node <= tc.voters; node++ {
-				v := peerVersion{node: node, supported: system.Version}
+				v := current(node)
 				if node > up {
-					v = peerVersion{node: node, err: peer.ErrUnsent}
+					v = down(node)
 				}
 				voters, versions = append(voters, node), append(versions, v)
 			}
-			got, err := mayRaise(versions, voters, func(node uint64) string { return fmt.Sprint("n", node) })
+			got, err := mayRaise(versions, voters, nodeName)
 			if err != nil || got != (up >= tc.quorum) {
 				t.Errorf("%d of %d voters respond: got %t, %v", up, tc.voters, got, err)
 			}

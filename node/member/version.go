@@ -16,7 +16,8 @@ func (m *Member) AskVersion(ctx context.Context, node uint64, announce uint32) (
 	if node == m.Roster.self {
 		return m.serveVersion(ctx, announce)
 	}
-	return remote.Version(ctx, m.Network, node, announce)
+	v, err := remote.Version(ctx, m.Network, node, announce)
+	return v.Supported, v.Hold, err
 }
 
 func (m *Member) serveVersion(ctx context.Context, announce uint32) (supported uint32, hold bool, err error) {

@@ -11,7 +11,7 @@
 //
 // Different versions communicate during an upgrade, so numbers and field positions never
 // change. New fields are appended, and older nodes ignore them. A sender may omit a field
-// only if the negotiated protocol version lacks it. A message whose last field extends to its
+// only if its release or the negotiated protocol version lacks it. A message whose last field extends to its
 // end needs a new method instead. An unknown method is rejected as malformed and has no effect.
 //
 // This package is not a public API.

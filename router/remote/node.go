@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // This file has both sides of the small methods that concern a node as a whole.
@@ -51,17 +52,30 @@ func (s *Server) takeOver(_ context.Context, r *reader) ([]byte, error) {
 	return []byte{codeOK}, nil
 }
 
+// Versions describes a node's binary.
+type Versions struct {
+	// Supported is its system.Version.
+	Supported uint32
+	// Oldest is its system.OldestVersion, or 0 for a release up to 1.3.
+	Oldest uint32
+	// Hold says that it was started with a hold on the cluster version.
+	Hold bool
+}
+
 // Version calls Server.Version on another node. A release without the method yields errors.ErrUnsupported.
-func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (supported uint32, hold bool, err error) {
+func Version(ctx context.Context, mesh Mesh, node uint64, announce uint32) (Versions, error) {
 	r, err := ask(ctx, mesh, node, binary.AppendUvarint([]byte{methodVersion}, uint64(announce)))
 	if f, ok := errors.AsType[failure](err); ok && strings.HasSuffix(f.text, unknownMethod(methodVersion).Error()) {
-		return 0, false, errors.ErrUnsupported
+		return Versions{}, errors.ErrUnsupported
 	}
 	if err != nil {
-		return 0, false, err
+		return Versions{}, err
 	}
-	supported, hold = uint32(r.uvarint()), r.bool()
-	return supported, hold, r.done()
+	v := Versions{Supported: uint32(r.uvarint()), Hold: r.bool()}
+	if len(r.rest) > 0 {
+		v.Oldest = uint32(r.uvarint())
+	}
+	return v, r.done()
 }
 
 func (s *Server) version(ctx context.Context, r *reader) ([]byte, error) {
@@ -73,7 +87,8 @@ func (s *Server) version(ctx context.Context, r *reader) ([]byte, error) {
 		return nil, raft.ErrStopped
 	}
 	supported, hold, err := s.Version(ctx, announce)
-	return appendBool(binary.AppendUvarint([]byte{codeOK}, uint64(supported)), hold), err
+	response := appendBool(binary.AppendUvarint([]byte{codeOK}, uint64(supported)), hold)
+	return binary.AppendUvarint(response, system.OldestVersion), err
 }
 
 // RollbackChecked calls Server.RollbackChecked on another node. A failed call counts as false.
