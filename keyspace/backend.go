@@ -35,7 +35,7 @@ type Store interface {
 	// Divided reports whether the keys of a range lie on several shards.
 	Divided(key, end []byte) bool
 	router.Writer
-	// BatchShard returns the shard of a key, or 0 if Write would decline all grouped writes to it. local says that this node serves the
+	// BatchShard returns the shard of a key, or 0 if no shard owns it in this node's map. local says that this node serves the
 	// shard from its own replica. It never waits.
 	BatchShard(key []byte) (shard uint64, local bool)
 	// RangeStream passes the response to emit in chunks of about maxBytes. The last has the header, more and count.

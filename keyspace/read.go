@@ -89,6 +89,6 @@ func (k *Keyspace) NewWatchGroup() router.Watchers { return k.router.NewWatchGro
 // Divided reports whether the keys of a range lie on several shards.
 func (k *Keyspace) Divided(key, end []byte) bool { return k.router.Divided(key, end) }
 
-// BatchShard returns the shard of a key, or 0 if Write would decline all grouped writes to it. local says that this node serves the
+// BatchShard returns the shard of a key, or 0 if no shard owns it in this node's map. local says that this node serves the
 // shard from its own replica. It never waits.
 func (k *Keyspace) BatchShard(key []byte) (shard uint64, local bool) { return k.router.BatchShard(key) }

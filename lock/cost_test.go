@@ -188,11 +188,8 @@ func TestListPagesByWaiters(t *testing.T) {
 		for _, name := range names {
 			want = append(want, fmt.Sprint(name, " 1+", len(queues[name])-1))
 		}
-		for _, offsets := range []bool{false, true} {
-			e.offsetCursors = func() bool { return offsets }
-			if got := e.listAll(ListRequest{Limit: 3, ByWaiters: true}); !slices.Equal(got, want) {
-				e.t.Errorf("offsets %t: got %q, want %q", offsets, got, want)
-			}
+		if got := e.listAll(ListRequest{Limit: 3, ByWaiters: true}); !slices.Equal(got, want) {
+			e.t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

@@ -100,7 +100,7 @@ func TestList(t *testing.T) {
 				t.Errorf("%+v in pages: %q, want %q", tc.r, all, tc.want)
 			}
 		}
-		for _, r := range []*ListRequest{{Limit: -1}, {Limit: MaxListed + 1}, {ByWaiters: true, Cursor: "x"}} {
+		for _, r := range []*ListRequest{{Limit: -1}, {Limit: MaxListed + 1}, {ByWaiters: true, Cursor: "x"}, {ByWaiters: true, Cursor: "4"}} {
 			var wrong *FieldError
 			if _, err := e.List(e.ctx(), r); !errors.As(err, &wrong) {
 				t.Errorf("%+v: %v", r, err)

@@ -2,8 +2,6 @@ package lock
 
 import (
 	"fmt"
-	"slices"
-	"strconv"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -57,27 +55,6 @@ func TestPagesDoNotRescanThePrefix(t *testing.T) {
 			if n, read := len(e.listAll(c.r)), e.keysRead.Load(); n != c.locks || read > int64(c.scans)*keys {
 				t.Errorf("%+v: listed %d locks, and read %d of %d keys", c.r, n, read, keys)
 			}
-		}
-	})
-}
-
-// A node of release 1.2 takes only offsets, and a list may continue at any node.
-func TestOffsetCursors(t *testing.T) {
-	run(t, whole, func(e *env) {
-		e.fill(9)
-		for _, r := range []ListRequest{{Limit: 2, ByWaiters: true}, {Limit: 2, Holder: "client"}} {
-			want := e.listAll(r)
-			r.Cursor = "4"
-			if got := e.listAll(r); !slices.Equal(got, want[4:]) {
-				t.Errorf("%+v: got %q, want %q", r, got, want[4:])
-			}
-			e.offsetCursors = func() bool { return true }
-			page, err := e.List(e.ctx(), &r)
-			check(t, err)
-			if page.Cursor != strconv.Itoa(6) {
-				t.Errorf("%+v: the cursor is %q", r, page.Cursor)
-			}
-			e.offsetCursors = func() bool { return false }
 		}
 	})
 }

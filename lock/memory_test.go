@@ -149,10 +149,10 @@ func TestListReadsLargeEntriesInSmallChunks(t *testing.T) {
 		}
 		reads := &measuredEntries{Keyspace: e.store}
 		e.store = reads
-		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", Cursor: fmt.Sprint(locks - 1)})
+		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", ByWaiters: true, Limit: 1})
 		check(e.t, err)
 		if len(page.Locks) != 1 || reads.largest > 3<<19 {
-			e.t.Errorf("%d locks on the last page, after a read of %d bytes", len(page.Locks), reads.largest)
+			e.t.Errorf("%d locks on the page, after a read of %d bytes", len(page.Locks), reads.largest)
 		}
 	})
 }

@@ -99,7 +99,7 @@ type Providers interface {
 // and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
 type Provider interface {
 	Leader
-	// WriteMany is WriteBatch in one call. It needs system.State.BatchesRemoteWrites.
+	// WriteMany is WriteBatch in one call.
 	WriteMany(ctx context.Context, commands []shard.Sent) []raft.Outcome
 	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
 	Query(ctx context.Context, q *provider.Query) (*provider.Answer, error)

@@ -59,7 +59,7 @@ const (
 	methodQuery byte = 50
 	// methodPiece fetches the next piece of a large response.
 	methodPiece byte = 51
-	// methodWriteMany is methodWrite for several small writes. It needs cluster version 17.
+	// methodWriteMany is methodWrite for several small writes.
 	methodWriteMany byte = 52
 	// methodMetered is methodProvider for a response that the gateway must have room for. The request also has that room, the
 	// client and the urgency, and the response the size. If the room is too small, a provider does nothing and returns budget.ErrShort.
