@@ -35,8 +35,6 @@ type Report struct {
 	LinkLatency int64 `protobuf:"varint,5,opt,name=link_latency,json=linkLatency,proto3" json:"link_latency,omitempty"`
 	// Whether that is much higher than the other members'.
 	SlowLinks bool `protobuf:"varint,6,opt,name=slow_links,json=slowLinks,proto3" json:"slow_links,omitempty"`
-	// Always set. Without it, release 1.2 polls the sender for the fields below.
-	Complete bool `protobuf:"varint,7,opt,name=complete,proto3" json:"complete,omitempty"`
 	// The fsync latency in nanoseconds, or 0 if it is unknown.
 	DiskLatency int64 `protobuf:"varint,8,opt,name=disk_latency,json=diskLatency,proto3" json:"disk_latency,omitempty"`
 	// Whether that is much higher than the other members'.
@@ -122,13 +120,6 @@ func (x *Report) GetLinkLatency() int64 {
 func (x *Report) GetSlowLinks() bool {
 	if x != nil {
 		return x.SlowLinks
-	}
-	return false
-}
-
-func (x *Report) GetComplete() bool {
-	if x != nil {
-		return x.Complete
 	}
 	return false
 }
@@ -551,7 +542,7 @@ var File_router_reports_report_proto protoreflect.FileDescriptor
 
 const file_router_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\xb9\x03\n" +
+	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\xad\x03\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
@@ -559,8 +550,7 @@ const file_router_reports_report_proto_rawDesc = "" +
 	"\x05space\x18\x04 \x01(\rR\x05space\x12!\n" +
 	"\flink_latency\x18\x05 \x01(\x03R\vlinkLatency\x12\x1d\n" +
 	"\n" +
-	"slow_links\x18\x06 \x01(\bR\tslowLinks\x12\x1a\n" +
-	"\bcomplete\x18\a \x01(\bR\bcomplete\x12!\n" +
+	"slow_links\x18\x06 \x01(\bR\tslowLinks\x12!\n" +
 	"\fdisk_latency\x18\b \x01(\x03R\vdiskLatency\x12\x1b\n" +
 	"\tslow_disk\x18\t \x01(\bR\bslowDisk\x12%\n" +
 	"\x0ecompares_disks\x18\n" +
@@ -568,7 +558,7 @@ const file_router_reports_report_proto_rawDesc = "" +
 	"\x05epoch\x18\v \x01(\x03R\x05epoch\x12\x19\n" +
 	"\bcpu_used\x18\f \x01(\x01R\acpuUsed\x12\x1b\n" +
 	"\tcpu_limit\x18\r \x01(\x01R\bcpuLimit\x12\x1c\n" +
-	"\tsaturated\x18\x0e \x01(\bR\tsaturated\"\xff\x03\n" +
+	"\tsaturated\x18\x0e \x01(\bR\tsaturatedJ\x04\b\a\x10\bR\bcomplete\"\xff\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +

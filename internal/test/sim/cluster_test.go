@@ -57,8 +57,6 @@ type options struct {
 	factor int
 	// preferred is the initial leader preference.
 	preferred string
-	// olderReports is a node whose health is exchanged as in release 1.1, in both directions; 0 for none.
-	olderReports uint64
 	// cpuWait, if not nil, returns the scheduling delay that a node measures.
 	cpuWait func(node uint64) time.Duration
 	// autopilot is the membership policy of every node.

@@ -5,10 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
-
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
@@ -150,9 +147,6 @@ func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []b
 		return nil, err
 	}
 	c.to = node
-	if older := m.p.node.c.options.olderReports; c.name == "Report" && (older == node || older == m.p.node.id) {
-		request = olderReport(request)
-	}
 	arrived, err := m.p.carry(ctx, c, func(ctx context.Context, to *process) error {
 		answer = (*to.handler.Load())(ctx, m.p.node.id, request)
 		for _, message := range [][]byte{request, answer} {
@@ -190,13 +184,4 @@ func (m mesh) ReachedFor(node uint64) (time.Duration, bool) {
 
 func (m mesh) HostWire(host string) peer.HostWire {
 	return &transport{net: m.p.node.c.net, p: m.p, endpoint: endpoint{m.p.node.id, host == "system"}, dead: &m.p.dead}
-}
-
-// olderReport resets the fields that release 1.1 does not send, in a request that ends with a report.
-func olderReport(request []byte) []byte {
-	request = slices.Clone(request)
-	for field := protowire.Number(7); field <= 11; field++ {
-		request = protowire.AppendVarint(protowire.AppendTag(request, field, protowire.VarintType), 0)
-	}
-	return request
 }
