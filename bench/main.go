@@ -84,7 +84,6 @@ type options struct {
 	every     time.Duration
 	duration  time.Duration
 	warmup    time.Duration
-	p99       time.Duration
 	pids      []int
 	user      string
 	tls       *tls.Config
@@ -109,15 +108,14 @@ func parse(args []string, out io.Writer) (options, error) {
 	f.IntVar(&o.locks, "locks", 1, "`number` of locks that the clients share")
 	f.IntVar(&o.over, "over", 2, "`number` of equal parts of the keyspace over which a transaction's keys lie")
 	f.IntVar(&o.among, "among", 0, "`number` of writes of a client of which one is a transaction, 0 for none")
-	f.IntVar(&o.ttl, "ttl", ttl, "TTL of the sessions of -work lock, handoff and waiters, in `seconds`; -rates and -p99 use an hour")
+	f.IntVar(&o.ttl, "ttl", ttl, "TTL of the sessions of -work lock, handoff and waiters, in `seconds`; -rates uses an hour")
 	f.Int64Var(&o.limit, "limit", 0, "`number` of keys that a range asks for, 0 for all")
 	f.BoolVar(&o.past, "past", false, "read at a past revision")
 	f.BoolVar(&o.scatter, "scatter", false, "in -work lock, take each lock of a session in a random part of the keyspace; ignored if -store has no such sessions")
 	f.DurationVar(&o.every, "every", 0, "`time` between watched writes, or between a client's lock cycles; 0 for no pause")
 	f.DurationVar(&o.duration, "for", 10*time.Second, "how long to measure")
 	f.DurationVar(&o.warmup, "warmup", time.Second, "how long to run before")
-	f.DurationVar(&o.p99, "p99", 0, "search for the highest rate of lock cycles at which the p99 of an acquire is under this `time`; deprecated: use -rates")
-	f.Func("pid", "`process` of a local server whose CPU time -rates and -p99 report; may be repeated", func(text string) error {
+	f.Func("pid", "`process` of a local server whose CPU time -rates reports; may be repeated", func(text string) error {
 		pid, err := strconv.Atoi(text)
 		o.pids = append(o.pids, pid)
 		return err
@@ -140,11 +138,11 @@ func parse(args []string, out io.Writer) (options, error) {
 	if !slices.Contains(stores, o.store) || with != nil && !slices.Contains(with, o.work) {
 		return o, fmt.Errorf("no %s with %q", o.work, o.store)
 	}
-	if (o.p99 > 0 || o.rates != nil) && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
-		return o, errors.New("-rates and -p99 need -work lock, and -store etcd, http, grpc or client")
+	if o.rates != nil && (o.work != "lock" || !slices.Contains([]string{"etcd", "http", "grpc", "client"}, o.store)) {
+		return o, errors.New("-rates needs -work lock, and -store etcd, http, grpc or client")
 	}
-	if o.scatter && (o.work != "lock" || o.p99 > 0 || o.rates != nil) {
-		return o, errors.New("-scatter needs -work lock, without -rates and -p99")
+	if o.scatter && (o.work != "lock" || o.rates != nil) {
+		return o, errors.New("-scatter needs -work lock, without -rates")
 	}
 	if min(o.clients, o.conns, o.keys, o.batch, o.locks, o.over, o.ttl) < 1 || min(o.valueSize, o.among) < 0 || o.limit < 0 || o.duration <= 0 {
 		return o, errors.New("clients, conns, keys, batch, locks, over, ttl and for must be positive")
@@ -221,9 +219,6 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	if o.rates != nil {
 		return fixedRates(ctx, o, conns, out)
-	}
-	if o.p99 > 0 {
-		return search(ctx, o, conns, out)
 	}
 	do, err := works[o.work](ctx, o, conns)
 	if err != nil {

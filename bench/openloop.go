@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
-	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 // openLoop starts lock cycles on a schedule that does not wait for responses.
@@ -30,25 +29,20 @@ type cycle struct {
 type trial struct {
 	pending sync.WaitGroup
 	usage   rig.Usage
-	// The trial stops once more than allowed acquires have taken longer than limit.
-	limit   time.Duration
-	allowed int
 
 	// mu protects the other fields while cycles are pending.
 	mu sync.Mutex
 	// times are the latencies of the acquires, from their scheduled starts.
 	times rig.Histogram
-	late  int
-	err   error
+	// late counts those above rig.LateAfter.
+	late int
+	err  error
 }
 
-// completeTrial returns a trial that only an error stops.
-func completeTrial() *trial { return &trial{limit: rig.LateAfter, allowed: math.MaxInt} }
-
-func (t *trial) passed() bool {
+func (t *trial) failed() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.late <= t.allowed && t.err == nil
+	return t.err != nil
 }
 
 func startOpenLoop(ctx context.Context, o options, lockers []locker) *openLoop {
@@ -84,16 +78,9 @@ func (c cycle) run(ctx context.Context, lock locker) {
 	defer t.mu.Unlock()
 	t.times.Add(took)
 	t.err = cmp.Or(t.err, err)
-	if took > t.limit {
+	if took > rig.LateAfter {
 		t.late++
 	}
-}
-
-// run is one trial of a search. It stops as soon as the trial has failed, so that no backlog builds up.
-func (l *openLoop) run(ctx context.Context, rate float64, length time.Duration) (*trial, error) {
-	timing.Sleep(ctx, l.o.warmup) // the servers recover from the previous trial
-	t := &trial{limit: l.o.p99, allowed: planned(rate, length) / 100}
-	return t, l.measure(ctx, t, rate, time.Now(), length)
 }
 
 func planned(rate float64, length time.Duration) int { return int(math.Ceil(rate * length.Seconds())) }
@@ -115,7 +102,7 @@ func (l *openLoop) measure(ctx context.Context, t *trial, rate float64, begin ti
 // The times differ between processes, so that shares do not send in step.
 func (l *openLoop) schedule(ctx context.Context, t *trial, rate float64, begin time.Time, length time.Duration) {
 	end, left := begin.Add(length), float64(length)
-	for n := planned(rate, length); n > 0 && t.passed() && ctx.Err() == nil; n-- {
+	for n := planned(rate, length); n > 0 && !t.failed() && ctx.Err() == nil; n-- {
 		left *= math.Pow(rand.Float64(), 1/float64(n)) // the earliest of n times
 		due := end.Add(-time.Duration(left))
 		time.Sleep(time.Until(due))

@@ -112,9 +112,33 @@ func awaitStart(ctx context.Context, start time.Time) error {
 // fixedRate runs this process's share of a rate through the warm-up and, without a pause, the measurement.
 func (l *openLoop) fixedRate(ctx context.Context, rate int) (rig.Trial, error) {
 	own, begin := float64(rate)/float64(l.o.plan.Shares), time.Now().Add(l.o.warmup)
-	warmup, t := completeTrial(), completeTrial()
+	warmup, t := new(trial), new(trial)
 	l.schedule(ctx, warmup, own, begin.Add(-l.o.warmup), l.o.warmup)
 	err := l.measure(ctx, t, own, begin, l.o.duration)
 	warmup.pending.Wait()
 	return rig.Trial{Rate: rate, Elapsed: max(time.Since(begin), l.o.duration), Times: t.times, Late: t.late, Usage: t.usage}, cmp.Or(err, warmup.err)
+}
+
+// warmLockers returns a lock for each client, after one cycle that opens its connection and stream.
+func warmLockers(ctx context.Context, o options, conns []*clientv3.Client) ([]locker, error) {
+	// The sessions open together, so their renewals would come in bursts. With this TTL the first is after ten minutes.
+	const sessionTTL = 1800
+	name, err := naming()
+	if err != nil {
+		return nil, err
+	}
+	opening := make(chan struct{}, 64)
+	return forEach(ctx, o, conns, func(i int, c *clientv3.Client) (locker, error) {
+		opening <- struct{}{}
+		defer func() { <-opening }()
+		lock, err := o.session(ctx, i, c, sessionTTL)
+		if err != nil {
+			return nil, premature(ctx, err)
+		}
+		l := lock(name(i, fmt.Sprint(i)))
+		if err = l.Lock(ctx); err == nil {
+			err = l.Unlock(ctx)
+		}
+		return l, premature(ctx, err)
+	})
 }

@@ -62,7 +62,7 @@ func TestShareOptions(t *testing.T) {
 	}
 	for _, args := range []string{
 		"-share 0/2", "-share 3/2", "-share 1", "-share 1/5", "-share 1/2 -out=", "-share 1/2 -pid 1", "-rates 0", "-rates 1,2",
-		"-start soon", "-work put", "-p99 1s", "-store http -insecure-tls", "-cacert main.go", "-cert main.go",
+		"-start soon", "-work put", "-every 1s", "-store redis", "-pid x", "-store http -insecure-tls", "-cacert main.go", "-cert main.go",
 	} {
 		if _, err := parse(strings.Fields(sharedLoad+args), io.Discard); err == nil {
 			t.Errorf("parsed %q", args)

@@ -52,8 +52,8 @@ func (o options) ownShare() (options, error) {
 	switch {
 	case o.rates == nil && (n > 1 || o.out != "" || !o.start.IsZero()):
 		return o, errors.New("-share, -start and -out need -rates")
-	case o.rates != nil && (o.p99 > 0 || o.every > 0 || o.warmup < 0):
-		return o, errors.New("-rates excludes -p99, -every and a negative -warmup")
+	case o.rates != nil && (o.every > 0 || o.warmup < 0):
+		return o, errors.New("-rates excludes -every and a negative -warmup")
 	case o.rates != nil && o.store == "http" && (o.tls != nil || o.user != ""):
 		return o, errors.New("TLS and -user need -store etcd, grpc or client")
 	case len(o.rates) > 1 && !o.start.IsZero():
