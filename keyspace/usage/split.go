@@ -42,8 +42,6 @@ func obstacle(report *reports.Shard, settings system.PlacementRecord) string {
 		return fmt.Sprintf("the key %q takes most writes", a.Hot)
 	case a.Obstacle != "":
 		return a.Obstacle
-	case !report.Sampled:
-		return "its leader does not sample its writes; if this lasts, upgrade that node"
 	}
 	return fmt.Sprintf("its writes are being sampled; retry after %v of steady load", time.Duration(settings.Window)*time.Second)
 }

@@ -18,8 +18,7 @@ func TestAdviceSaysWhyThereIsNoKey(t *testing.T) {
 		`the lock "\xff"`:     {Node: 1, Writes: 200, Advice: reports.Advice{Hot: []byte{0xff}, HotIsLock: true}},
 		`the key "k"`:         {Node: 1, Writes: 900, Advice: reports.Advice{Hot: []byte("k")}},
 		"rising names":        {Node: 1, Writes: 900, Advice: reports.Advice{Obstacle: "rising names"}},
-		"does not sample":     {Node: 1, Writes: 900},
-		"retry after 1m0s":    {Node: 1, Writes: 900, Sampled: true},
+		"retry after 1m0s":    {Node: 1, Writes: 900},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := node(1)

@@ -50,8 +50,6 @@ type Shard struct {
 	Followers []Follower
 	// Advice is zero unless the leader samples requests and has a result.
 	Advice Advice
-	// Sampled says that the leader samples requests.
-	Sampled bool
 }
 
 // Follower is a replica as its leader sees it.
@@ -173,7 +171,7 @@ func shardOf(node uint64, r *ShardReport, at time.Time) Shard {
 		ID: r.GetId(), Node: node, Term: r.GetTerm(), Applied: r.GetApplied(), At: at, Rev: r.GetRevision(), Compacted: r.GetCompacted(),
 		Bytes: r.GetBytes(), Keys: r.GetKeys(), Leases: r.GetLeases(), Writes: r.GetWritesPerSecond(), Reads: r.GetReadsPerSecond(),
 		LiveBytes: r.GetLiveBytes(), Busy: r.GetBusy(), Latency: time.Duration(r.GetWriteLatency()),
-		Advice: adviceOf(r.GetAdvice()), Sampled: r.GetAdvice() != nil,
+		Advice: adviceOf(r.GetAdvice()),
 	}
 	for _, f := range r.GetFollowers() {
 		s.Followers = append(s.Followers, Follower{Node: f.GetNode(), Match: f.GetMatch(), Responsive: f.GetResponsive()})
