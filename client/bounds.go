@@ -16,7 +16,7 @@ func HoldAtMost(d time.Duration) Option { return func(o *options) { o.hold.most 
 // HoldAtLeast keeps the lock unavailable for at least d after its grant, however the holder ends, so that a short periodic
 // job does not run again on a host whose clock is late. d must not exceed HoldAtMost.
 //
-// On etcd, on Latchkey 1.0, in a clientv3 namespace and above 365 days, the client keeps the minimum itself: Release and
+// On etcd, in a clientv3 namespace and above 365 days, the client keeps the minimum itself: Release and
 // Close wait for the remainder, unless the lock is lost.
 func HoldAtLeast(d time.Duration) Option { return func(o *options) { o.hold.least = d } }
 

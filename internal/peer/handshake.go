@@ -60,7 +60,7 @@ type opening struct {
 	// Guest says that the caller uses guestSecret.
 	Guest bool `json:"guest,omitempty"`
 	// New says that the caller has no cluster. Otherwise Card has its encrypted peer URLs
-	// (caller.go). Old releases send neither.
+	// (caller.go).
 	New  bool   `json:"new,omitempty"`
 	Card []byte `json:"card,omitempty"`
 	// NextCard is Card for the preferred key, if that is not the current one.

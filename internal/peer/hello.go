@@ -103,7 +103,7 @@ type greeting struct {
 	Host string `json:"host,omitempty"`
 	// Join is the request of a node that is not a member yet.
 	Join *Joining `json:"join,omitempty"`
-	// Probe says that the connection ends after the handshake. Old releases ignore it.
+	// Probe says that the connection ends after the handshake.
 	Probe bool `json:"probe,omitempty"`
 	// seen, if not nil, receives the called node's ID and decision (probe.go).
 	seen *decision

@@ -39,8 +39,7 @@ func Probe(ctx context.Context, cfg Config, urls []string, cluster uint64) (Prob
 }
 
 // Greet connects to a peer as cfg.Node, which has no cluster yet, and returns the peer's Hello. If
-// the peer does not admit the node, the error is a RefusedError. A peer of an old release drops
-// that node's stream of calls.
+// the peer does not admit the node, the error is a RefusedError.
 func Greet(ctx context.Context, cfg Config, urls []string, node uint64) (Hello, error) {
 	var seen decision
 	err := visit(ctx, cfg, urls, 0, greeting{To: node, Purpose: carriesCalls, Probe: true, seen: &seen})

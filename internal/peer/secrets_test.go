@@ -70,7 +70,7 @@ func TestDroppedKeyClosesOnlyItsConnections(t *testing.T) {
 	}
 }
 
-// The caller sends no hints, like release 1.0.
+// The caller sends no hints.
 func TestKeyIsDroppedDuringAHandshake(t *testing.T) {
 	old, drop := context.WithCancel(t.Context())
 	defer drop()

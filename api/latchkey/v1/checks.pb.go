@@ -208,7 +208,7 @@ type CheckedMember struct {
 	// responded says that the member responded to this check's probe.
 	Responded bool `protobuf:"varint,4,opt,name=responded,proto3" json:"responded,omitempty"`
 	// version is the member's release, and free_bytes the free space of its data volume. They are unset if the member
-	// did not report them, as releases 1.0 and 1.1 do not.
+	// did not report them.
 	Version       string `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
 	FreeBytes     *int64 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3,oneof" json:"free_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -168,14 +168,14 @@ type AcquireRequest struct {
 	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	// keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a
 	// timeout, an overload or an expired login. Without a retry, the entry is removed after five
-	// seconds. It requires request_id, and client_id or session_id. Older servers ignore it.
+	// seconds. It requires request_id, and client_id or session_id.
 	KeepPosition bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
 	// skip_renewal grants a free lock without renewing its session, which saves a round trip. Such a
 	// grant has no lease_time_ms or expires_at_epoch_ms, and is valid only as long as the client's own
-	// last renewal guarantees. It requires session_id. Older servers ignore it.
+	// last renewal guarantees. It requires session_id.
 	SkipRenewal bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"`
 	// hold_at_least_ms keeps the lock unavailable for this long after the grant, however the holder
-	// ends. Older servers ignore it, so check the same field of the Grant.
+	// ends.
 	HoldAtLeastMs int64 `protobuf:"varint,15,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
 	// defer_minimum only reserves hold_at_least_ms. A retry without it starts the minimum. It requires
 	// request_id, and client_id or session_id.

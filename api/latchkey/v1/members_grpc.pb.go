@@ -35,8 +35,7 @@ type MembersClient interface {
 	ListMembers(ctx context.Context, in *ListMembersRequest, opts ...grpc.CallOption) (*MemberList, error)
 	// AllowMember lets a name that an operator has removed join automatically again. It is idempotent.
 	AllowMember(ctx context.Context, in *MemberName, opts ...grpc.CallOption) (*MemberList, error)
-	// ExcludeMember bars a name from automatic joining, and removes no member. It is idempotent. It has no effect
-	// below cluster version 13, where no node joins automatically.
+	// ExcludeMember bars a name from automatic joining, and removes no member. It is idempotent.
 	ExcludeMember(ctx context.Context, in *MemberName, opts ...grpc.CallOption) (*MemberList, error)
 }
 
@@ -89,8 +88,7 @@ type MembersServer interface {
 	ListMembers(context.Context, *ListMembersRequest) (*MemberList, error)
 	// AllowMember lets a name that an operator has removed join automatically again. It is idempotent.
 	AllowMember(context.Context, *MemberName) (*MemberList, error)
-	// ExcludeMember bars a name from automatic joining, and removes no member. It is idempotent. It has no effect
-	// below cluster version 13, where no node joins automatically.
+	// ExcludeMember bars a name from automatic joining, and removes no member. It is idempotent.
 	ExcludeMember(context.Context, *MemberName) (*MemberList, error)
 	mustEmbedUnimplementedMembersServer()
 }

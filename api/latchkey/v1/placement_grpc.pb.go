@@ -40,8 +40,8 @@ const (
 //   - InvalidArgument: a key is missing, empty, too long or given twice.
 //   - AlreadyExists: the key to split at is a split point.
 //   - NotFound: the key to merge at is not a split point.
-//   - FailedPrecondition: a reshard or a membership change is running, an alarm is raised, a node
-//     runs an older version, or there would be too many shards.
+//   - FailedPrecondition: a reshard or a membership change is running, an alarm is raised, or
+//     there would be too many shards.
 //   - ResourceExhausted: the node has too little disk space for the copy.
 //   - Aborted: the reshard started and was given up.
 //   - etcd's "no leader" and its authentication errors.
@@ -187,8 +187,8 @@ func (c *placementClient) Drain(ctx context.Context, in *DrainRequest, opts ...g
 //   - InvalidArgument: a key is missing, empty, too long or given twice.
 //   - AlreadyExists: the key to split at is a split point.
 //   - NotFound: the key to merge at is not a split point.
-//   - FailedPrecondition: a reshard or a membership change is running, an alarm is raised, a node
-//     runs an older version, or there would be too many shards.
+//   - FailedPrecondition: a reshard or a membership change is running, an alarm is raised, or
+//     there would be too many shards.
 //   - ResourceExhausted: the node has too little disk space for the copy.
 //   - Aborted: the reshard started and was given up.
 //   - etcd's "no leader" and its authentication errors.
