@@ -2,19 +2,14 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
-
-var errNoExpiries = errors.New("this server does not record expiries; upgrade it, or use another endpoint")
 
 func (in *inspector) expiredCommand(s Streams) *cobra.Command {
 	return &cobra.Command{
@@ -31,9 +26,6 @@ func (in *inspector) expired(ctx context.Context, args []string) error {
 	resp, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
 		return in.expiries.ListExpiries(ctx, r, anySize)
 	})
-	if status.Code(err) == codes.Unimplemented {
-		return errNoExpiries
-	}
 	if err != nil {
 		return err
 	}
