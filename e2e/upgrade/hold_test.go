@@ -16,19 +16,12 @@ import (
 
 	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
-	"github.com/latchkey-db/latchkey/system"
 )
 
 // Under load, a held cluster is upgraded, splits a shard, replaces a node, and is rolled back. It is then upgraded
-// again and finalized, after which the latest release refuses to start, unless it has this build's cluster version.
+// again and finalized, after which the latest release refuses to start.
 func TestHoldRollBackAndFinalize(t *testing.T) {
-	now, err := harness.Server()
-	succeed(t, err)
-	holdRollBackAndFinalize(t, now, system.Version)
-}
-
-// holdRollBackAndFinalize upgrades the latest release to the binary now, whose highest cluster version is supported.
-func holdRollBackAndFinalize(t *testing.T, now string, supported float64) {
+	now, supported := serverOfNextVersion(t)
 	old := latestRelease.server(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -87,24 +80,17 @@ func holdRollBackAndFinalize(t *testing.T, now string, supported float64) {
 	locks := &heldLocks{t: t, clients: clients}
 	locks.check(ctx, len(c.Nodes))
 	before, last := version(ctx, t, c.Nodes[0]), c.Nodes[2]
-	pending := before < supported
 
 	roll(held, c.Nodes[:2]...)
-	if pending {
-		expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %v", before, supported))
-	}
+	expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %v", before, supported))
 	expect("check --stop n2", "It is safe to stop n2")
 	roll(held, last)
 	expect("shard split zebra", `"zebra"`)
 	succeed(t, last.Lose())
-	if pending {
-		expect("upgrade finalize", "n3 does not respond")
-	}
+	expect("upgrade finalize", "n3 does not respond")
 	succeed(t, c.Leave(ctx, clients[0], last))
 	succeed(t, c.Join(ctx, clients[0], last, false))
-	if pending {
-		expect("upgrade status", fmt.Sprintf(`(n\d +%v +%v +true\n){3}.*can be rolled back`, supported, before))
-	}
+	expect("upgrade status", fmt.Sprintf(`(n\d +%v +%v +true\n){3}.*can be rolled back`, supported, before))
 	locks.check(ctx, len(c.Nodes))
 	busy(ctx, t, report)
 	succeed(t, harness.UntilDone(ctx, func() error {
@@ -126,18 +112,16 @@ func holdRollBackAndFinalize(t *testing.T, now string, supported float64) {
 		expect("upgrade finalize", fmt.Sprintf("version is %v. No upgrade is pending", supported))
 	}
 	locks.check(ctx, len(c.Nodes))
-	if pending {
-		for version(ctx, t, last) != supported {
-			locks.check(ctx, len(c.Nodes))
-		}
-		launch(old, last)
-		const refusal = "written by a newer version of Latchkey"
-		if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
-			t.Errorf("a late rollback: ended %v, %v", ended, how)
-		}
-		succeed(t, last.Kill())
-		roll(held, last)
+	for version(ctx, t, last) != supported {
+		locks.check(ctx, len(c.Nodes))
 	}
+	launch(old, last)
+	const refusal = "written by a newer version of Latchkey"
+	if ended, how := last.Ended(time.Minute); !ended || how == nil || !strings.Contains(last.Log(), refusal) {
+		t.Errorf("a late rollback: ended %v, %v", ended, how)
+	}
+	succeed(t, last.Kill())
+	roll(held, last)
 	locks.release(ctx)
 	stop()
 	wg.Wait()

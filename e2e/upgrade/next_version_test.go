@@ -1,4 +1,4 @@
-//go:build upgrade && soak
+//go:build upgrade
 
 package upgrade
 
@@ -11,17 +11,21 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/test/releasebuild"
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// While this build has the latest release's cluster version, TestHoldRollBackAndFinalize has nothing to hold. A build
-// that claims the next version has.
-func TestHoldOfTheNextVersion(t *testing.T) {
-	if system.Version > latestVersion {
-		t.Skip("TestHoldRollBackAndFinalize holds a real version")
+// serverOfNextVersion returns a server that supports a higher cluster version than the latest release, and that version.
+// If this build has the release's version, the server only claims the next one, so that it has a version to hold.
+func serverOfNextVersion(t *testing.T) (path string, version float64) {
+	t.Helper()
+	if system.Version == latestVersion {
+		return buildWithVersion(t, latestVersion+1), latestVersion + 1
 	}
-	holdRollBackAndFinalize(t, buildWithVersion(t, system.Version+1), system.Version+1)
+	path, err := harness.Server()
+	succeed(t, err)
+	return path, system.Version
 }
 
 // buildWithVersion builds the server with another system.Version, and returns its path.
