@@ -299,6 +299,11 @@ func TestLearner(t *testing.T) {
 	}
 	c.start(m)
 	c.holds("a", "1")
+	c.stop(m)
+	if err := c.service().PromoteMember(t.Context(), id); !errors.Is(err, system.ErrLearnerBehind) {
+		t.Fatalf("promoted while it is down: %v", err)
+	}
+	c.start(m)
 	if !m.node.changes().IsLearner() {
 		t.Error("the node does not know that it is a learner")
 	}

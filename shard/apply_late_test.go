@@ -163,6 +163,18 @@ func TestAbortedTransactionCannotCommit(t *testing.T) {
 	})
 }
 
+// A prepared transaction may have committed elsewhere, so no other one may read its keys.
+func TestLatePrepareCannotReadALockedKey(t *testing.T) {
+	runApplier(t, func(a applier) {
+		writer, _ := preparePut(firstAttempt)
+		a.must(kindPrepare, writer)
+		reader := commit.Prepare{ID: commit.ID{Node: 2, Boot: 1, Counter: 1}, Open: 1, Primary: testShard, Reads: keys.NewSet(keys.Point([]byte("k")))}
+		if err := a.next(kindPrepare, reader.Append(appendChecks(nil, nil, nil))); !errors.Is(err, errLocked) {
+			a.t.Errorf("got %v, want errLocked", err)
+		}
+	})
+}
+
 // A reshard copies neither key locks nor commit records. So a Prepare or a decision that overtakes a Freeze must block it.
 func TestFreezeWaitsForTransactions(t *testing.T) {
 	runApplier(t, func(a applier) {

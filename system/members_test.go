@@ -53,7 +53,7 @@ func TestMembers(t *testing.T) {
 	}{
 		{"add with the URL of another", memberCommand{Op: opAdd, ID: 40, PeerURLs: first[0].PeerURLs}, ErrPeerURLExists},
 		{"add with the id of another", memberCommand{Op: opAdd, ID: first[0].ID, PeerURLs: urls}, ErrMemberExists},
-		{"add by an old view", memberCommand{Op: opAdd, ID: 40, PeerURLs: urls, Validated: 99}, ErrMembersChanged},
+		{"add by an unknown view", memberCommand{Op: opAdd, ID: 40, PeerURLs: urls, Validated: 99}, ErrMembersChanged},
 		{"add a learner", memberCommand{Op: opAdd, ID: 40, PeerURLs: urls, Learner: true}, nil},
 		{"add another learner", memberCommand{Op: opAdd, ID: 41, PeerURLs: []string{"http://e:1"}, Learner: true}, ErrTooManyLearners},
 		{"join as nobody", memberCommand{Op: opJoin, PeerURLs: []string{"http://f:1"}, DataDirID: "d", Version: Version}, ErrNotMember},
@@ -62,6 +62,7 @@ func TestMembers(t *testing.T) {
 		{"join again", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "d", Version: Version}, nil},
 		{"join with another directory", memberCommand{Op: opJoin, PeerURLs: urls, DataDirID: "e", Version: Version}, ErrOtherDataDir},
 		{"promote", memberCommand{Op: opPromote, ID: 40}, nil},
+		{"remove by an old view", memberCommand{Op: opRemove, ID: 40, Validated: 1}, ErrMembersChanged},
 		{"promote again", memberCommand{Op: opPromote, ID: 40}, ErrNotLearner},
 		{"promote nobody", memberCommand{Op: opPromote, ID: 42}, ErrNotMember},
 		{"update to the URL of another", memberCommand{Op: opUpdate, ID: 40, PeerURLs: first[1].PeerURLs}, ErrPeerURLExists},
