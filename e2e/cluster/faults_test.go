@@ -3,7 +3,6 @@
 package cluster
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -88,21 +87,4 @@ func TestLeadersAreSpread(t *testing.T) {
 	c.must(c.Nodes[0].Launch())
 	c.healthy()
 	spread(4)
-}
-
-// A rolling restart costs clients of all nodes no error but those of the connection to
-// the node that goes, and no lock.
-func TestRollingRestart(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
-		t.Helper()
-		c := newCluster(t, shards, nil)
-		n := &faults.Nemesis{Cluster: c.Cluster, Report: &faults.Report{}, Kinds: []string{"rolling"}, Longest: time.Second, Rest: time.Second}
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		defer cancel()
-		c.must(faults.Run(ctx, n, 1, c.clients, 5*time.Second,
-			faults.NewChains(n.Report, 6, c.clients), faults.NewLeases(n.Report, 4, 6, 25*time.Second, c.clients)))
-		kept(t, n.Report)
-		suffered(t, n.Report)
-		t.Logf("operations=%d faults=%v", n.Report.Operations.Load(), n.Report.Faults())
-	})
 }

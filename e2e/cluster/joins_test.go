@@ -27,34 +27,6 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// A node joins a cluster that was restored from a backup, which none of its logs holds, gets what the backup held, and
-// votes.
-func TestJoiningARestoredCluster(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
-		t.Helper()
-		var lease clientv3.LeaseID
-		const keys = 2000
-		c := restored(t, shards, func(from *clientv3.Client) error {
-			granted, err := from.Grant(t.Context(), 600)
-			if err != nil {
-				return err
-			}
-			lease = granted.ID
-			if _, err = from.Put(t.Context(), "m/leased", "saved", clientv3.WithLease(lease)); err != nil {
-				return err
-			}
-			return saved(t.Context(), from, keys)
-		})
-		c.joins(keys)
-		for _, client := range c.clients {
-			left, err := client.TimeToLive(c.bound(), lease, clientv3.WithAttachedKeys())
-			if err != nil || left.TTL <= 0 || len(left.Keys) != 1 {
-				t.Errorf("the lease that was saved: %+v, %v", left, err)
-			}
-		}
-	})
-}
-
 // A node joins over TLS between nodes: with certificates that each makes for itself, and with those of an authority that
 // all must show.
 func TestJoiningOverTLS(t *testing.T) {
@@ -80,13 +52,22 @@ func TestJoiningOverTLS(t *testing.T) {
 	}
 }
 
-// A node that joins is killed again and again while it is sent what the others hold, which none of their logs holds: before it has got
-// half of it, and while it makes it its own. It starts each time, and has everything at the end.
+// A node joins a restored cluster, whose keys and leases are in no log. It is killed repeatedly while it receives
+// and installs them. It starts each time, and has everything at the end.
 func TestJoinerIsKilled(t *testing.T) {
 	onShards(t, func(t *testing.T, shards int) {
 		t.Helper()
 		const keys, large, size = 100, 32, 1 << 20
+		var lease clientv3.LeaseID
 		c := restored(t, shards, func(from *clientv3.Client) error {
+			granted, err := from.Grant(t.Context(), 600)
+			if err != nil {
+				return err
+			}
+			lease = granted.ID
+			if _, err = from.Put(t.Context(), "m/leased", "saved", clientv3.WithLease(lease)); err != nil {
+				return err
+			}
 			random := mathrand.NewChaCha8([32]byte{1})
 			for i := range large {
 				value := make([]byte, size)
@@ -113,6 +94,12 @@ func TestJoinerIsKilled(t *testing.T) {
 			c.must(n.Kill())
 		}
 		c.joins(keys)
+		for _, client := range c.clients {
+			left, err := client.TimeToLive(c.bound(), lease, clientv3.WithAttachedKeys())
+			if err != nil || left.TTL <= 0 || len(left.Keys) != 1 {
+				t.Errorf("the lease that was saved: %+v, %v", left, err)
+			}
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
@@ -36,4 +37,22 @@ func TestErrorsOfMembers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// growAndShrink has a node grow to three and five, and all but the last leave, and returns the errors that clients
+// of all nodes saw.
+func growAndShrink(t *testing.T, binary string, args ...string) []string {
+	t.Helper()
+	l := load(t, faults.Options{Binary: binary, Nodes: 1, Later: 4, Args: args}, 4)
+	for _, n := range l.Later {
+		l.join(n)
+		l.Nodes = append(l.Nodes, n)
+	}
+	l.Later = nil
+	for len(l.Nodes) > 1 {
+		n := l.Nodes[0]
+		l.leave(n)
+		l.Nodes, l.Later = l.Nodes[1:], append(l.Later, n)
+	}
+	return l.finish()
 }

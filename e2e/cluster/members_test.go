@@ -30,18 +30,6 @@ func TestNodesAreReplacedUnderLoad(t *testing.T) {
 	})
 }
 
-// One node becomes three, and five, and the last one that came stays alone, under load.
-func TestClusterGrowsAndShrinksUnderLoad(t *testing.T) {
-	onShards(t, func(t *testing.T, shards int) {
-		t.Helper()
-		binary, err := harness.Server()
-		if err != nil {
-			t.Fatal(err)
-		}
-		connectionsOnly(t, growAndShrink(t, binary, splitsFlag(shards)...))
-	})
-}
-
 // connectionsOnly fails the test where clients saw errors that are not those of a connection that ended, which
 // they meet by trying again.
 func connectionsOnly(t *testing.T, seen []string) {
@@ -194,24 +182,6 @@ func replaceAll(t *testing.T, binary string, args ...string) []string {
 	for _, n := range l.Nodes[1:] {
 		l.leave(n)
 		l.join(n)
-	}
-	return l.finish()
-}
-
-// growAndShrink has a node grow to three and five, and all but the last leave, and returns the errors that clients
-// of all nodes saw.
-func growAndShrink(t *testing.T, binary string, args ...string) []string {
-	t.Helper()
-	l := load(t, faults.Options{Binary: binary, Nodes: 1, Later: 4, Args: args}, 4)
-	for _, n := range l.Later {
-		l.join(n)
-		l.Nodes = append(l.Nodes, n)
-	}
-	l.Later = nil
-	for len(l.Nodes) > 1 {
-		n := l.Nodes[0]
-		l.leave(n)
-		l.Nodes, l.Later = l.Nodes[1:], append(l.Later, n)
 	}
 	return l.finish()
 }
