@@ -72,8 +72,9 @@ func (c *cluster) awaitBackups(url string, after uint64) (last uint64) {
 
 // A cluster backs up to S3 in several parts, is lost, and is restored from the prefix with each node storing half of the data.
 func TestScheduledBackupsToS3(t *testing.T) {
+	t.Parallel()
 	const shards, rounds, size = 2, 9, 1 << 20
-	endpoint := "?endpoint=" + seaweedfs.Start(t)
+	endpoint := "?endpoint=" + seaweedfs.Serve(t)
 	url := "s3://backups/prod/eu" + endpoint
 	c := layNodes(t, shards, nil, faults.Options{Nodes: 2, Args: []string{"--backup-url", url, "--backup-interval=1s", "--backup-keep=2", "--replication-factor=1"}})
 	c.must(c.Start(c.bound()))

@@ -4,6 +4,7 @@ package seaweedfs
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -16,19 +17,15 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// Key and Secret are the credentials of Start.
+// Key and Secret are the credentials of Serve.
 const (
 	Key    = "tester"
 	Secret = "s3-secret-of-the-test"
 )
 
-// Start is Serve, and also puts the credentials into the environment. A parallel test cannot call it.
-func Start(t *testing.T) (endpoint string) {
-	t.Helper()
-	t.Setenv("AWS_ACCESS_KEY_ID", Key)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", Secret)
-	t.Setenv("AWS_SESSION_TOKEN", "")
-	return Serve(t)
+// ExportCredentials puts Key and Secret into the environment. Call it from TestMain.
+func ExportCredentials() error {
+	return errors.Join(os.Setenv("AWS_ACCESS_KEY_ID", Key), os.Setenv("AWS_SECRET_ACCESS_KEY", Secret), os.Unsetenv("AWS_SESSION_TOKEN"))
 }
 
 // Serve starts an S3 service on loopback with the bucket "backups".
