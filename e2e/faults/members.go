@@ -47,7 +47,7 @@ func (c *Cluster) Add(ctx context.Context, through *clientv3.Client, n *Node, le
 	}
 	var members []string
 	err := change(ctx, func(try context.Context) error {
-		resp, err := add(try, []string{n.peer})
+		resp, err := add(try, []string{n.Peer()})
 		var all []*pb.Member
 		if err == nil {
 			all = resp.Members
@@ -72,15 +72,12 @@ func (c *Cluster) Add(ctx context.Context, through *clientv3.Client, n *Node, le
 	if err != nil {
 		return fmt.Errorf("add %s: %w", n.Name, err)
 	}
-	n.cluster = []string{"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "existing"}
+	n.ClusterFlags = []string{"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "existing"}
 	return nil
 }
 
-// Peer returns the node's peer URL.
-func (n *Node) Peer() string { return n.peer }
-
 // is reports whether a member is this node.
-func (n *Node) is(m *pb.Member) bool { return m.PeerURLs[0] == n.peer }
+func (n *Node) is(m *pb.Member) bool { return m.PeerURLs[0] == n.Peer() }
 
 // Leave removes a node's member, through a client of others, waits for the node to end, if it runs, and removes its directory.
 func (c *Cluster) Leave(ctx context.Context, through *clientv3.Client, n *Node) error {
@@ -113,12 +110,12 @@ func (n *Node) Lose() error {
 	if err := n.Kill(); err != nil {
 		return err
 	}
-	return os.RemoveAll(n.data)
+	return os.RemoveAll(n.Dir)
 }
 
 // Stored returns the bytes of the files in the node's directory.
 func (n *Node) Stored() (size int64, err error) {
-	err = filepath.WalkDir(n.data, func(_ string, d fs.DirEntry, err error) error {
+	err = filepath.WalkDir(n.Dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil // not there yet, or any more
 		}
@@ -139,8 +136,8 @@ func (n *Node) Stored() (size int64, err error) {
 
 // Restore makes the directory of a node that has never been started from a backup, with further flags.
 func (n *Node) Restore(ctx context.Context, backup string, flags ...string) error {
-	args := append([]string{"snapshot", "restore", backup, "--name", n.Name, "--data-dir", n.data, "--initial-advertise-peer-urls", n.peer}, slices.Concat(n.cluster, flags)...)
-	if out, err := exec.CommandContext(ctx, n.binary, args...).CombinedOutput(); err != nil {
+	args := append([]string{"snapshot", "restore", backup, "--name", n.Name, "--data-dir", n.Dir, "--initial-advertise-peer-urls", n.Peer()}, slices.Concat(n.ClusterFlags, flags)...)
+	if out, err := exec.CommandContext(ctx, n.Binary, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("restore %s: %w: %s", n.Name, err, out)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/e2e/rig"
 )
 
 // gatewayVariable makes the server of NewProcess a gateway without replicas, if it is 1.
@@ -32,14 +33,9 @@ func GatewayFlags(tb testing.TB, flags []string) (nodes [][]string) {
 		shards += strings.Count(flags[i+1], ",") + 1
 	}
 	// With a factor of 1, the first start gives one shard to each node, in the order of their names.
-	var members []string
-	for i := range shards + 1 {
-		name, url := fmt.Sprint("n", i+1), "http://"+FreeAddr(tb)
-		members = append(members, name+"="+url)
-		nodes = append(nodes, []string{"--name", name, "--listen-peer-urls", url, "--initial-advertise-peer-urls", url})
-	}
-	for i := range nodes {
-		nodes[i] = append(nodes[i], "--replication-factor", "1", "--initial-cluster", strings.Join(members, ","))
+	members, err := rig.Layout(rig.Options{Nodes: shards + 1})
+	for _, n := range Must(tb, members, err) {
+		nodes = append(nodes, slices.Concat(n.MemberFlags(), n.ClusterFlags, []string{"--replication-factor", "1"}))
 	}
 	return nodes
 }

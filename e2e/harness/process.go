@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/latchkey-db/latchkey/e2e/rig"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/test/freeport"
 )
@@ -49,13 +49,13 @@ type Process struct {
 	Log *bytes.Buffer
 	// cluster are the flags that make it a member of a gateway's cluster.
 	cluster []string
-	// waited yields the process's end.
-	waited chan error
+	// node is the latest launch.
+	node *rig.Node
 }
 
 // AnyPeerURL is where a server that is a cluster of its own may listen for other nodes, on a port
 // that the system chooses.
-const AnyPeerURL = "http://127.0.0.1:0"
+const AnyPeerURL = rig.AnyPeerURL
 
 // NewProcess starts a server on a free port and an empty directory.
 func NewProcess(tb testing.TB, args ...string) *Process {
@@ -101,22 +101,14 @@ func (p *Process) Launch() {
 	if err != nil {
 		p.T.Fatal(err)
 	}
-	url := "http://" + p.Addr
-	args := slices.Concat(p.Wrap, []string{
-		bin, "--data-dir", p.Dir, "--listen-client-urls", url, "--advertise-client-urls", url, "--listen-peer-urls", AnyPeerURL,
-	}, splitFlags(p.T, p.Args), p.Args, p.cluster)
-	p.Cmd = exec.Command(args[0], args[1:]...)
-	p.Cmd.Env = slices.DeleteFunc(os.Environ(), func(s string) bool {
-		return strings.HasPrefix(s, "LATCHKEY_E2E_") || strings.HasPrefix(s, "LATCHKEY_TEST_") // no settings of the server's
-	})
 	p.Log = &bytes.Buffer{}
-	p.Cmd.Stderr, p.Cmd.Stdout = p.Log, p.Log
-	if err := p.Cmd.Start(); err != nil {
+	p.node = &rig.Node{Name: "server", Binary: bin, Dir: p.Dir, Client: p.Addr, ClusterFlags: p.cluster, Wrap: p.Wrap, Output: p.Log}
+	p.node.AddFlags(splitFlags(p.T, p.Args)...)
+	p.node.AddFlags(p.Args...)
+	if err := p.node.Launch(); err != nil {
 		p.T.Fatal(err)
 	}
-	p.waited = make(chan error, 1)
-	cmd, waited := p.Cmd, p.waited
-	go func() { waited <- cmd.Wait() }()
+	p.Cmd = p.node.Command()
 }
 
 // Start starts the process and waits until it answers.
@@ -127,20 +119,18 @@ func (p *Process) Start() {
 	defer closeAll(c)
 	ctx, cancel := context.WithTimeout(context.Background(), LongWait)
 	defer cancel()
-	for {
+	// Unlike the health checks, a read also succeeds under an alarm.
+	err := p.node.Await(ctx, func(ctx context.Context) error {
 		try, stop := context.WithTimeout(ctx, time.Second)
+		defer stop()
 		_, err := c.Get(try, "ready")
-		stop()
-		if err == nil || errors.Is(err, rpctypes.ErrUserEmpty) {
-			return
+		if errors.Is(err, rpctypes.ErrUserEmpty) {
+			return nil
 		}
-		select {
-		case err := <-p.waited:
-			p.T.Fatalf("server ended: %v\n%s", err, p.Log)
-		case <-ctx.Done():
-			p.T.Fatalf("server does not answer: %v\n%s", err, p.Log)
-		case <-time.After(20 * time.Millisecond):
-		}
+		return err
+	})
+	if err != nil {
+		p.T.Fatalf("%v%s", err, p.Log)
 	}
 }
 
@@ -148,18 +138,18 @@ func (p *Process) Start() {
 func (p *Process) RunToEnd() (int, string) {
 	p.T.Helper()
 	p.Launch()
-	select {
-	case err := <-p.waited:
-		p.Cmd = nil
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-			return exit.ExitCode(), p.Log.String()
-		}
-		return 0, p.Log.String()
-	case <-time.After(LongWait):
+	if ended, _ := p.node.Ended(LongWait); !ended {
 		p.Kill()
 		p.T.Fatalf("server did not end:\n%s", p.Log)
-		return 0, ""
 	}
+	return p.result()
+}
+
+// result returns the exit code and the output of a server that has ended by itself.
+func (p *Process) result() (int, string) {
+	code := p.Cmd.ProcessState.ExitCode()
+	p.Cmd = nil
+	return code, p.Log.String()
 }
 
 // RunUntil starts the server, and calls done until it returns true or the server ends. It returns the exit code
@@ -179,15 +169,13 @@ func (p *Process) RunUntil(done func(context.Context, *clientv3.Client) bool) (i
 		served <- ctx.Err() == nil
 	}()
 	select {
-	case err := <-p.waited:
+	case <-p.node.Exited():
 		cancel()
 		<-served
-		if err == nil {
+		if p.Cmd.ProcessState.Success() {
 			p.T.Fatalf("server ended without an error:\n%s", p.Log)
 		}
-		code := p.Cmd.ProcessState.ExitCode()
-		p.Cmd = nil
-		return code, p.Log.String()
+		return p.result()
 	case ok := <-served:
 		if !ok {
 			p.Kill()
@@ -200,29 +188,30 @@ func (p *Process) RunUntil(done func(context.Context, *clientv3.Client) bool) (i
 // Kill ends the process as a crash would, with signal 9.
 func (p *Process) Kill() {
 	p.T.Helper()
-	if err := p.Cmd.Process.Kill(); err != nil {
-		p.T.Fatal(err)
-	}
-	if err := <-p.waited; err == nil {
+	if err := p.end(syscall.SIGKILL); err == nil {
 		p.T.Log("the server had ended before it was killed")
 	}
-	p.Cmd = nil
 }
 
 // Terminate asks the process to stop and returns how it ended.
 func (p *Process) Terminate() error {
 	p.T.Helper()
-	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
+	return p.end(syscall.SIGTERM)
+}
+
+// end sends a signal and returns how the process ended. Unlike the rig, it fails the test if the process has
+// already exited, so that no crash goes unnoticed.
+func (p *Process) end(s syscall.Signal) error {
+	p.T.Helper()
+	if err := p.Cmd.Process.Signal(s); err != nil {
 		p.T.Fatal(err)
 	}
 	p.Cmd = nil
-	select {
-	case err := <-p.waited:
-		return err
-	case <-time.After(LongWait):
+	ended, how := p.node.Ended(LongWait)
+	if !ended {
 		p.T.Fatal("server does not stop")
-		return nil
 	}
+	return how
 }
 
 // Restart kills the process and starts it again on its data.
