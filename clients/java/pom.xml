@@ -112,7 +112,7 @@
       <id>server</id>
       <activation>
         <property>
-          <name>env.LATCHKEY_E2E_BINARY</name>
+          <name>env.LATCHKEY_E2E_RIG</name>
         </property>
       </activation>
       <properties>

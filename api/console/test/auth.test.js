@@ -127,7 +127,7 @@ test("the login says that the cluster has no quorum", async (t) => {
   await n2.kill();
   const page = await open(t, n1);
   await see(page.locator("#login"), "No quorum.");
-  n2.launch();
+  await n2.launch();
   await eventually(() => page.locator("#login-quorum .notice").count(), 0);
   await logIn(page, "root", "root-password");
   await see(page, "No locks are held");

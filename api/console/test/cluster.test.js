@@ -65,8 +65,8 @@ test("the console reports a lost member and a lost quorum, and recovers", async 
   await see(locks, "no quorum, with 1 of 3");
   await see(locks, "The cluster is unavailable");
 
-  n2.launch();
-  n3.launch();
+  await n2.launch();
+  await n3.launch();
   await eventually(rows(locks, "Locks", 0, 1), ["ledger|holder"]);
   await eventually(() => locks.getByRole("alert").count(), 0);
 });

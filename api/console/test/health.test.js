@@ -60,9 +60,9 @@ test("the console agrees with check about faults of a cluster", async (t) => {
     await change("DEACTIVATE");
   });
   await t.test("a frozen node", async () => {
-    n3.process.kill("SIGSTOP");
+    await n3.freeze();
     await agree(page, n1, false, /n3 does not respond/);
-    n3.process.kill("SIGCONT");
+    await n3.thaw();
     await agree(page, n1, true);
   });
   await t.test("a node that is down", async () => {
@@ -74,7 +74,7 @@ test("the console agrees with check about faults of a cluster", async (t) => {
     await agree(page, n1, false, /no quorum, with 1 of 3/);
   });
   await t.test("no findings remain if the console's own node freezes", async () => {
-    n1.process.kill("SIGSTOP");
+    await n1.freeze();
     await see(page.locator("#health"), "Node unreachable");
     assert.equal(await page.locator("#banners .notice").count(), 0);
   });

@@ -369,7 +369,7 @@ test("errors are shown, and the console recovers from them", async (t) => {
   await see(page, /The node does not respond.*may be outdated/);
   assert.deepEqual(await rows(page, "Locks", 0)(), ["ledger"]);
 
-  node.launch();
+  await node.launch();
   await see(page, /^Healthy/);
   await eventually(() => page.getByRole("alert").count(), 0);
 });

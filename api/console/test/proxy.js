@@ -1,13 +1,26 @@
 // Runs nginx on loopback as a reverse proxy that terminates TLS.
 
 import { execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { connect } from "node:net";
+import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { eventually, freeUrl } from "./server.js";
+import { eventually } from "./server.js";
+
+// The port is below the ephemeral range and the rig's ports, so neither takes it before nginx listens.
+async function freeUrl() {
+  for (;;) {
+    const port = randomInt(10_000, 20_000);
+    const probe = createServer().listen(port, "127.0.0.1");
+    if (await once(probe, "listening").catch(() => false)) {
+      await once(probe.close(), "close");
+      return `http://127.0.0.1:${port}`;
+    }
+  }
+}
 
 /** Starts a proxy for a node. It has a self-signed certificate, and only the setting that the manual requires. */
 export async function startProxy(t, node) {

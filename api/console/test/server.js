@@ -2,12 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
-import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
-import { createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual, promisify } from "node:util";
 
@@ -30,43 +25,66 @@ export async function eventually(read, expected) {
   }
 }
 
-const usedPorts = new Set();
+/** A latchkey-rig process, which runs the nodes of one cluster. */
+class Rig {
+  /** The output of all nodes. */
+  log = "";
 
-// The ports are below the ephemeral range, so no outgoing connection takes one while its node is down.
-export async function freeUrl() {
-  for (;;) {
-    const port = randomInt(10_000, 20_000);
-    if (usedPorts.has(port)) continue;
-    usedPorts.add(port);
-    const probe = createServer().listen(port, "127.0.0.1");
-    if (await once(probe, "listening").catch(() => false)) {
-      await once(probe.close(), "close");
-      return `http://127.0.0.1:${port}`;
+  constructor(size, flags) {
+    this.process = spawn(process.env.LATCHKEY_E2E_RIG ?? "latchkey-rig", [String(size), ...flags]);
+    this.process.on("error", (error) => (this.log += error.message));
+    this.process.stderr.on("data", (chunk) => (this.log += chunk));
+    this.closed = new Promise((resolve) => this.process.on("close", resolve));
+    this.lines = createInterface({ input: this.process.stdout })[Symbol.asyncIterator]();
+  }
+
+  async readLine() {
+    const { value, done } = await this.lines.next();
+    if (done) {
+      await this.closed; // completes the log
+      assert.fail(`the rig has ended: ${this.log}`);
     }
+    return value;
+  }
+
+  async execute(command, node) {
+    this.process.stdin.write(`${command} ${node.name}\n`);
+    await this.readLine();
+  }
+
+  async close() {
+    this.process.stdin.end();
+    await this.closed;
   }
 }
 
 class Server {
-  log = "";
   token = "";
 
-  constructor(name, url, peerUrl) {
-    Object.assign(this, { name, url, peerUrl });
+  constructor(rig, name, url) {
+    Object.assign(this, { rig, name, url });
   }
 
+  /** The output of the node's cluster. */
+  get log() {
+    return this.rig.log;
+  }
+
+  /** Starts a killed node again, without waiting until it is ready. */
   launch() {
-    this.process = spawn(binary, this.args, { stdio: ["ignore", "ignore", "pipe"] });
-    this.process.stderr.on("data", (chunk) => (this.log += chunk));
-    this.closed = once(this.process, "close");
+    return this.rig.execute("launch", this);
   }
 
-  async kill() {
-    this.process.kill("SIGKILL");
-    await this.closed;
+  kill() {
+    return this.rig.execute("kill", this);
   }
 
-  async ready() {
-    await eventually(async () => (await fetch(`${this.url}/readyz`)).ok || this.log, true);
+  freeze() {
+    return this.rig.execute("freeze", this);
+  }
+
+  thaw() {
+    return this.rig.execute("thaw", this);
   }
 
   /** Returns the result of latchkey check, which exits with 1 if it finds a problem. */
@@ -130,23 +148,10 @@ class Server {
 
 /** Starts a cluster that is removed when the test ends. */
 export async function startCluster(t, size, ...flags) {
-  const dir = await mkdtemp(join(tmpdir(), "latchkey-console-"));
-  const nodes = [];
-  for (let i = 1; i <= size; i++) nodes.push(new Server(`n${i}`, await freeUrl(), await freeUrl()));
-  for (const node of nodes) {
-    node.args = [
-      "--name", node.name, "--data-dir", join(dir, node.name), "--listen-client-urls", node.url, "--advertise-client-urls", node.url,
-      "--listen-peer-urls", node.peerUrl, "--initial-advertise-peer-urls", node.peerUrl,
-      "--initial-cluster", nodes.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(), ...flags,
-    ];
-    node.launch();
-  }
-  t.after(async () => {
-    await Promise.all(nodes.map((node) => node.kill()));
-    await rm(dir, { recursive: true });
-  });
-  for (const node of nodes) await node.ready();
-  return nodes;
+  const rig = new Rig(size, flags);
+  t.after(() => rig.close());
+  const nodes = JSON.parse(await rig.readLine());
+  return nodes.map(({ name, url }) => new Server(rig, name, url));
 }
 
 export async function startNode(t, ...flags) {

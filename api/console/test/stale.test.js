@@ -40,12 +40,12 @@ test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are vi
     assert.deepEqual(await rows(cluster, "Members", 1)(), ["Unknown", "Unknown"]);
     await eventually(health(locks), "No leader");
     resume();
-    n2.launch();
+    await n2.launch();
     await see(cluster, /^Healthy/);
     for (const page of [cluster, locks]) await eventually(() => page.locator(".outdated").count(), 0);
   });
   await t.test("a frozen node", async () => {
-    n1.process.kill("SIGSTOP");
+    await n1.freeze();
     await Promise.all([[locks, "#list"], [locks, "#lock"], [cluster, "#plots"], [cluster, "#shards"]].map(([page, id]) => see(page.locator(id), overdue)));
     assert.deepEqual(await locks.locator(".outdated .holders .client bdi").allTextContents(), ["next"]);
     assert.doesNotMatch(await health(cluster)(), /^Healthy/);

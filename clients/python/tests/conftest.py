@@ -1,4 +1,4 @@
-"""Fixtures that run a real server. LATCHKEY_E2E_BINARY names it; the default is `latchkey` on PATH."""
+"""Fixtures that run a real server through LATCHKEY_E2E_RIG. The default is `latchkey-rig` on PATH."""
 
 import contextlib
 import http.server
@@ -54,25 +54,14 @@ def free_address():
 
 
 class Server:
-    def __init__(self, directory, *flags, tls=None):
-        binary = os.environ.get("LATCHKEY_E2E_BINARY", "latchkey")
-        for attempt in range(3):  # another process may take a free port first
-            self.address, peer = free_address(), "http://" + free_address()
-            url = ("https://" if tls else "http://") + self.address
-            command = [binary, "--data-dir", directory / f"data{attempt}", "--log-level=warn", *flags]
-            command += ["--listen-client-urls", url, "--advertise-client-urls", url]
-            command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-            command += ["--initial-cluster", "default=" + peer]
-            self.process = subprocess.Popen(command)
-            self.http = httpx.Client(base_url=url, verify=tls or True, trust_env=False, timeout=PATIENCE)
-            eventually(lambda: self.process.poll() is not None or self.ready())
-            if self.process.poll() is None:
-                return
-        raise AssertionError("the server does not start")
-
-    def ready(self):
-        with contextlib.suppress(httpx.TransportError):
-            return self.http.get("/readyz").status_code == 200
+    def __init__(self, *flags, tls=None):
+        command = [os.environ.get("LATCHKEY_E2E_RIG", "latchkey-rig"), "1", "--log-level=warn", *flags]
+        self.rig = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        announcement = self.rig.stdout.readline()
+        assert announcement, "the server does not start"
+        (node,) = json.loads(announcement)
+        self.address = node["address"]
+        self.http = httpx.Client(base_url=node["url"], verify=tls or True, trust_env=False, timeout=PATIENCE)
 
     def post(self, path, **body):
         response = self.http.post(path, json=body)
@@ -94,8 +83,7 @@ class Server:
 
     def close(self):
         self.http.close()
-        self.process.kill()
-        self.process.wait()
+        self.rig.communicate(timeout=PATIENCE)  # the end of its input stops the server
 
 
 class Proxy:
@@ -200,8 +188,8 @@ def ordered_endpoints(monkeypatch):
 
 
 @pytest.fixture(scope="session")
-def server(tmp_path_factory):
-    with contextlib.closing(Server(tmp_path_factory.mktemp("server"), "--initial-splits=m")) as server:
+def server():
+    with contextlib.closing(Server("--initial-splits=m")) as server:
         # A new cluster rejects a minimum hold until it has raised its version.
         probe = {"lock_key": "probe", "client_id": "probe", "lease_time_ms": 1000, "hold_at_least_ms": 1}
         eventually(lambda: server.http.post(ACQUIRE, json=probe).status_code == 200)
@@ -266,9 +254,9 @@ def no_renewals(monkeypatch):
 
 
 @pytest.fixture(scope="session")
-def guarded(tmp_path_factory):
+def guarded():
     """A server with authentication."""
-    with contextlib.closing(Server(tmp_path_factory.mktemp("guarded"), "--bcrypt-cost=4")) as server:
+    with contextlib.closing(Server("--bcrypt-cost=4")) as server:
         server.post("/v3/auth/role/add", name="root")
         server.post("/v3/auth/user/add", name="root", password="secret")
         server.post("/v3/auth/user/grant", user="root", role="root")

@@ -31,7 +31,7 @@ def secure(tmp_path_factory):
     create_certificate(cert, key)
     tls = ssl.create_default_context(cafile=cert)
     flags = ["--cert-file", cert, "--key-file", key, "--bcrypt-cost=4"]
-    with contextlib.closing(Server(directory, *flags, tls=tls)) as server:
+    with contextlib.closing(Server(*flags, tls=tls)) as server:
         for user in ("root", "worker"):
             server.post("/v3/auth/role/add", name=user)
             server.post("/v3/auth/user/add", name=user, password="secret")

@@ -124,7 +124,7 @@ def test_tls_verifies_the_name_at_every_address(tmp_path, records, name):
     command += " -addext subjectAltName=IP:127.0.0.1,DNS:locks.test"
     subprocess.run([*command.split(), "-out", cert, "-keyout", key], check=True)
     tls = ssl.create_default_context(cafile=cert)
-    with contextlib.closing(Server(tmp_path, "--cert-file", cert, "--key-file", key, tls=tls)) as server:
+    with contextlib.closing(Server("--cert-file", cert, "--key-file", key, tls=tls)) as server:
         for fault in "refuses", "frozen":
             with broken_node(fault) as broken, latchkey.Client("locks.test", tls=tls) as client:
                 records[:] = broken, server.address

@@ -8,6 +8,7 @@ import http from "node:http";
 import https from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -53,34 +54,20 @@ export class Server {
   /** The login token of the test's own requests. */
   token = "";
 
+  /** Starts a server that stops after the file's last test. */
   static async start(flags = [], tls = undefined) {
-    for (let attempt = 0; attempt < 3; attempt++) {
-      // Another process may take a free port first.
-      const server = new Server();
-      if (await server.#launch(flags, tls)) return server;
+    const rig = spawn(process.env.LATCHKEY_E2E_RIG ?? "latchkey-rig", ["1", "--log-level=error", ...flags], { stdio: ["pipe", "pipe", "inherit"] });
+    await once(rig, "spawn");
+    const exited = once(rig, "exit");
+    cleanups.push(async () => {
+      rig.stdin.end();
+      await exited;
+    });
+    for await (const announcement of createInterface({ input: rig.stdout })) {
+      const [{ address, url }] = JSON.parse(announcement);
+      return Object.assign(new Server(), { address, url, tls });
     }
     throw new Error("the server does not start");
-  }
-
-  async #launch(flags, tls) {
-    this.tls = tls;
-    this.address = await freeAddress();
-    this.url = `${tls ? "https" : "http"}://${this.address}`;
-    const peer = `http://${await freeAddress()}`;
-    const child = spawn(
-      process.env.LATCHKEY_E2E_BINARY ?? "latchkey",
-      [
-        ...["--data-dir", join(tempDir(), "data"), "--log-level=error", ...flags],
-        ...["--listen-client-urls", this.url, "--advertise-client-urls", this.url],
-        ...["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", `default=${peer}`],
-      ],
-      { stdio: ["ignore", "ignore", "inherit"] },
-    );
-    const exited = once(child, "exit");
-    cleanups.push(() => child.kill("SIGKILL") && exited);
-    const ready = () => this.send("/readyz").then(({ status }) => status === 200, () => false);
-    await eventually(() => child.exitCode !== null || ready());
-    return child.exitCode === null;
   }
 
   async send(path, body = undefined, token = this.token) {

@@ -1,6 +1,7 @@
 package io.latchkey;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -11,6 +12,7 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -19,42 +21,35 @@ import java.util.List;
 import java.util.concurrent.Callable;
 import javax.net.ssl.SSLContext;
 
-/** A real server, from LATCHKEY_E2E_BINARY. */
+/** A real server, which LATCHKEY_E2E_RIG runs until {@link #close} or the end of this JVM. */
 final class Server implements AutoCloseable {
     static final Duration PATIENCE = Duration.ofSeconds(30);
 
     private static Server shared;
 
-    int port;
-    String address;
+    final int port;
+    final String address;
     /** The auth token of this class's own requests. */
     String token;
     private final HttpClient http;
-    private String url;
-    private Process process;
+    private final String url;
+    private final Process rig;
 
     /** Starts a server. The context is null without TLS. */
     Server(SSLContext tls, String... flags) throws Exception {
         HttpClient.Builder builder =
                 HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY);
         http = (tls == null ? builder : builder.sslContext(tls)).build();
-        for (int attempt = 0; process == null || !process.isAlive(); attempt++) { // another process may take a port
-            assertTrue(attempt < 3, "the server does not start; see its log under target/");
-            port = freePort();
-            address = "127.0.0.1:" + port;
-            url = (tls == null ? "http://" : "https://") + address;
-            String peer = "http://127.0.0.1:" + freePort();
-            Path dir = Files.createTempDirectory(Path.of("target"), "server");
-            List<String> command = new ArrayList<>(List.of(System.getenv("LATCHKEY_E2E_BINARY"),
-                    "--data-dir", dir.resolve("data").toString(), "--listen-client-urls", url,
-                    "--advertise-client-urls", url, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                    "--initial-cluster", "default=" + peer));
-            command.addAll(List.of(flags));
-            process = new ProcessBuilder(command).redirectErrorStream(true)
-                    .redirectOutput(dir.resolve("log").toFile()).start();
-            Runtime.getRuntime().addShutdownHook(new Thread(process::destroyForcibly));
-            eventually(() -> !process.isAlive() || ready());
-        }
+        List<String> command = new ArrayList<>(List.of(System.getenv("LATCHKEY_E2E_RIG"), "1"));
+        command.addAll(List.of(flags));
+        Path log = Files.createTempFile(Path.of("target"), "server", ".log");
+        rig = new ProcessBuilder(command).redirectError(log.toFile()).start();
+        String announcement = rig.inputReader().readLine();
+        assertNotNull(announcement, "the server does not start: " + Files.readString(log));
+        JsonNode node = Json.parse(announcement.getBytes(StandardCharsets.UTF_8)).path(0);
+        address = node.path("address").asText();
+        url = node.path("url").asText();
+        port = URI.create(url).getPort();
     }
 
     static synchronized Server shared() throws Exception {
@@ -118,15 +113,7 @@ final class Server implements AutoCloseable {
 
     @Override
     public void close() {
-        process.destroyForcibly();
-    }
-
-    private boolean ready() throws InterruptedException {
-        try {
-            return http.send(request("/readyz").build(), HttpResponse.BodyHandlers.discarding()).statusCode() == 200;
-        } catch (IOException e) {
-            return false;
-        }
+        rig.destroy();
     }
 
     private HttpRequest.Builder request(String path) {
