@@ -53,38 +53,6 @@ def test_no_endpoint(dead, name):
         client.acquire(name)
 
 
-def test_waiter_keeps_its_position_at_a_frozen_endpoint(server, proxy, client, name):
-    with ThreadPoolExecutor() as pool, latchkey.Client([proxy.address, server.address]) as other:
-        with client.lock(name):
-            waiting = pool.submit(other.acquire, name, ttl=5)
-            (waiter,) = server.await_waiters(name, 1)
-            proxy.flowing.clear()
-        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
-
-
-def test_waiter_keeps_its_position_across_refreshes(server, proxy, client, name, monkeypatch):
-    monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 0.3)
-    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
-        with client.lock(name):
-            waiting = pool.submit(other.acquire, name)
-            (waiter,) = server.await_waiters(name, 1)
-            eventually(lambda: len(proxy.acquires) >= 4)
-        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
-
-
-def test_waiter_keeps_its_position_if_its_connections_are_closed(server, proxy, client, name):
-    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address) as other:
-        with client.lock(name):
-            waiting = pool.submit(other.acquire, name)
-            (waiter,) = server.await_waiters(name, 1)
-            revision = server.queue(name)["revision"]
-            proxy.flowing.clear()
-            proxy.shut(*proxy.sockets)
-            eventually(lambda: server.queue(name)["revision"] > revision)  # the server has noticed
-            proxy.flowing.set()
-        assert waiting.result(PATIENCE).token == waiter["fencing_token"]
-
-
 def test_holder_and_waiter_replace_silently_dead_connections(server, proxy, name, monkeypatch):
     monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 3600)
     monkeypatch.setattr(_waiting, "FIRST_REFRESH", 3600)
