@@ -10,7 +10,7 @@ import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import PATIENCE, Server, eventually
+from conftest import PATIENCE, Server, await_renewals, eventually
 
 import latchkey
 
@@ -46,13 +46,14 @@ def secure(tmp_path_factory):
         yield server
 
 
-def test_holder_logs_in_again(secure):
+def test_holder_logs_in_again(secure, fast_renewals):
     with (
         latchkey.Client(secure.address, tls=secure.tls, user="worker", password="secret") as client,
         client.lock("jobs/a", ttl=4) as grant,
     ):
         secure.post("/v3/auth/user/changepw", name="worker", password="secret")  # invalidates the token
-        assert not grant.wait_lost(5)
+        await_renewals(grant._session)  # the second was sent after the change
+        assert grant.held
     assert secure.queue("jobs/a")["holders"] == []
 
 
