@@ -94,6 +94,7 @@ def test_loss_is_announced_before_the_next_grant(proxy, client, name, caplog):
             assert not grant.held
             assert grant.wait_lost(0)
         assert "cannot release" not in caplog.text, "LockLost waited for the release"
+        proxy.flowing.set()  # or the client's close would wait for its timeout
 
 
 def test_failed_release_is_only_logged(proxy, name, caplog):
