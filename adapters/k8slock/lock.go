@@ -117,9 +117,14 @@ func (l *Lock) commit(ctx context.Context, build func(clientv3.Txn) clientv3.Txn
 	return resp, err
 }
 
+// owns reports whether a record names this lock as the leader.
+func (l *Lock) owns(s *stored) bool {
+	return s.Writer == l.writer && s.HolderIdentity == l.identity
+}
+
 // see records the state of the key.
 func (l *Lock) see(mod int64, s *stored) {
-	if l.mod, l.owned = mod, s.Writer == l.writer && s.HolderIdentity == l.identity; !l.owned {
+	if l.mod, l.owned = mod, l.owns(s); !l.owned {
 		l.endTerm()
 	}
 	if l.rival = nil; !l.owned && s.HolderIdentity != "" {
@@ -206,11 +211,16 @@ func (l *Lock) write(ctx context.Context, record resourcelock.LeaderElectionReco
 	written := resp.Header.Revision
 	if !resp.Succeeded {
 		kvs := resp.Responses[0].GetResponseRange().GetKvs()
-		if len(kvs) == 0 || !bytes.Equal(kvs[0].Value, value) {
+		var found stored
+		switch {
+		case len(kvs) > 0 && bytes.Equal(kvs[0].Value, value):
+			written = kvs[0].ModRevision // by another attempt
+		case len(kvs) > 0 && record.HolderIdentity == "" && json.Unmarshal(kvs[0].Value, &found) == nil && l.owns(&found):
+			return l.write(ctx, record, kvs[0].ModRevision) // a canceled renewal has applied
+		default:
 			l.failing = true
 			return errChanged
 		}
-		written = kvs[0].ModRevision // by another attempt
 	}
 	l.failing = false
 	if l.see(written, s); l.owned {

@@ -163,6 +163,27 @@ func TestFailedRenewalPreventsTheRelease(t *testing.T) {
 	}
 }
 
+// Canceling the elector can interrupt a renewal that still applies. The release that follows has not seen that write.
+func TestReleaseAfterAnUnseenWrite(t *testing.T) {
+	t.Parallel()
+	c, ctx := dial(t, startNodes(t, 1)[0].Client), t.Context()
+	for writer, holder := range map[string]string{"leader": "", "rival": "a"} {
+		locks := map[string]*Lock{"leader": New(c, writer, "a"), "rival": New(c, writer, "a")}
+		l := locks["leader"]
+		testbed.Check(t, l.Create(ctx, record("a")))
+		seen := l.mod
+		locks[writer].mod = seen
+		testbed.Check(t, locks[writer].Update(ctx, record("a")))
+		l.mod = seen
+		if err := l.Update(ctx, record("")); apierrors.IsConflict(err) != (holder != "") {
+			t.Errorf("after a write of the %s, the release returned %v", writer, err)
+		}
+		if r, _, err := locks[writer].Get(ctx); err != nil || r.HolderIdentity != holder {
+			t.Errorf("after a write of the %s, got %+v, %v, want the holder %q", writer, r, err, holder)
+		}
+	}
+}
+
 // client-go 0.27 accepts an empty identity, whose record looks like a release. Every such candidate would lead.
 func TestEmptyIdentityIsRejected(t *testing.T) {
 	l := New(new(client.Client), "controller", "")
