@@ -25,7 +25,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.SetParallel(5)
+	testenv.SetParallel(8)
 	harness.Run(m)
 }
 

@@ -81,7 +81,7 @@
         <version>${surefire.version}</version>
         <configuration>
           <!-- The tests mostly wait. -->
-          <forkCount>2</forkCount>
+          <forkCount>3</forkCount>
           <!-- With fewer than two threads, CompletableFuture avoids the common pool that a test blocks. -->
           <!-- The tests define their host names in a file. -->
           <argLine>
