@@ -10,7 +10,7 @@ import (
 )
 
 // stepTags are the build tags with which the steps of .ci/run and .ci/soak run tests on Linux.
-var stepTags = []string{"", "integration clients", "integration deploy", "upgrade", "integration clients soak", "integration deploy soak", "upgrade soak"}
+var stepTags = []string{"", "integration clients deploy", "upgrade", "integration clients soak", "integration deploy soak", "upgrade soak"}
 
 // runByName are the test files that no tags of stepTags select. A step names them instead.
 var runByName = []string{"cmd/latchkey/malloc_linux_test.go"}
