@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -28,7 +29,9 @@ func newCheckout(t *testing.T) checkout {
 func (c checkout) shell(script string, args ...string) (string, error) {
 	cmd := exec.CommandContext(c.t.Context(), "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, args...)...)
 	cmd.Dir = c.dir
-	cmd.Env = append(os.Environ(), "bin="+c.bin, "scratch="+c.t.TempDir(), "inputs="+filepath.Join(root(c.t), ".ci", "inputs"))
+	// In a git hook, git's variables would point at the real repository.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "GIT_") })
+	cmd.Env = append(cmd.Env, "bin="+c.bin, "scratch="+c.t.TempDir(), "inputs="+filepath.Join(root(c.t), ".ci", "inputs"))
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }
@@ -111,6 +114,22 @@ func TestStepSeesOnlyItsInputs(t *testing.T) {
 	} {
 		if got := c.run("python", "false", command); got != want {
 			t.Errorf("%s has %s, want %s", command, got, want)
+		}
+	}
+}
+
+func TestStepsCopyFollowsTheCheckout(t *testing.T) {
+	c := newCheckout(t)
+	if got := c.run("python", "false", "touch -d 2020-01-01 server.go; touch stray stray.log; echo 1 >.gitignore"); got != "passed" {
+		t.Fatalf("the first run has %s", got)
+	}
+	c.change("echo 1 >clients/python/a.py; git rm --quiet docs/develop/python.md")
+	for _, command := range []string{
+		"test -s clients/python/a.py", "test ! -e docs/develop/python.md", "test ! -e stray", "test ! -e stray.log", "grep -q log .gitignore",
+		`test "$(date -r server.go +%Y)" = 2020`,
+	} {
+		if got := c.run("python", "false", command); got != "passed" {
+			t.Errorf("%s has %s", command, got)
 		}
 	}
 }
