@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/rig"
 )
 
 const defaultAddr = "127.0.0.1:2379"
@@ -55,7 +56,7 @@ func TestReadmeStart(t *testing.T) {
 	cmd := exec.Command("bash", "-euc", scripts[0])
 	cmd.Dir = filepath.Join("..", "..")
 	cmd.Env = append(slices.Clone(env), "LATCHKEY_DATA_DIR="+filepath.Join(t.TempDir(), "data"),
-		"LATCHKEY_LISTEN_CLIENT_URLS="+url, "LATCHKEY_ADVERTISE_CLIENT_URLS="+url, "LATCHKEY_LISTEN_PEER_URLS="+harness.AnyPeerURL)
+		"LATCHKEY_LISTEN_CLIENT_URLS="+url, "LATCHKEY_ADVERTISE_CLIENT_URLS="+url, "LATCHKEY_LISTEN_PEER_URLS="+rig.AnyPeerURL)
 	// The shell does not pass signals on: the group gets them.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out bytes.Buffer

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/rig"
 	"github.com/latchkey-db/latchkey/node"
 	"github.com/latchkey-db/latchkey/node/config"
 )
@@ -127,7 +127,7 @@ func launchLatchkey(t *testing.T, flags ...string) (started func() string) {
 	t.Helper()
 	c, err := config.Parse(append([]string{
 		"--name", memberName, "--data-dir", t.TempDir(), "--initial-cluster-token", latchkeyToken,
-		"--advertise-client-urls", advertiseURL, "--listen-client-urls", advertiseURL, "--listen-peer-urls", harness.AnyPeerURL,
+		"--advertise-client-urls", advertiseURL, "--listen-client-urls", advertiseURL, "--listen-peer-urls", rig.AnyPeerURL,
 		"--watch-progress-notify-interval", noticeInterval.String(),
 	}, flags...), nil)
 	if err != nil {

@@ -53,10 +53,6 @@ type Process struct {
 	node *rig.Node
 }
 
-// AnyPeerURL is where a server that is a cluster of its own may listen for other nodes, on a port
-// that the system chooses.
-const AnyPeerURL = rig.AnyPeerURL
-
 // NewProcess starts a server on a free port and an empty directory.
 func NewProcess(tb testing.TB, args ...string) *Process {
 	tb.Helper()

@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ func (n *Node) Await(ctx context.Context, probe func(context.Context) error) err
 		case <-time.After(20 * time.Millisecond):
 		case <-n.Exited():
 			_, how := n.Ended(0)
-			return fmt.Errorf("%s ended: %w\n%s", n.Name, how, n.Log())
+			return fmt.Errorf("%s ended: %w\n%s", n.Name, cmp.Or(how, errors.New("exit status 0")), n.Log())
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not healthy: %w\n%s", n.Name, err, n.Log())
 		}

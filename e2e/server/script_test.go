@@ -12,6 +12,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/rig"
 )
 
 // The binary's flags, output and exit codes are described by the scripts.
@@ -28,7 +29,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("ADDR", first)
 			env.Setenv("URL", "http://"+first)
 			env.Setenv("URL2", "http://"+second)
-			env.Setenv("LATCHKEY_LISTEN_PEER_URLS", harness.AnyPeerURL)
+			env.Setenv("LATCHKEY_LISTEN_PEER_URLS", rig.AnyPeerURL)
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){

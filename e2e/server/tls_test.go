@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
+	"github.com/latchkey-db/latchkey/e2e/rig"
 )
 
 // A server with --auto-tls serves etcd's client and HTTP on https and unixs URLs.
@@ -32,7 +33,7 @@ func TestAutoTLS(t *testing.T) {
 	dir := t.TempDir()
 	addr, socket, data := harness.FreeAddr(t), filepath.Join(dir, "s"), filepath.Join(dir, "data")
 	cmd := exec.Command(bin, "--data-dir", data, "--auto-tls", "--listen-client-urls",
-		"https://"+addr+",unixs://"+socket, "--advertise-client-urls", "https://"+addr, "--listen-peer-urls", harness.AnyPeerURL)
+		"https://"+addr+",unixs://"+socket, "--advertise-client-urls", "https://"+addr, "--listen-peer-urls", rig.AnyPeerURL)
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	if err := cmd.Start(); err != nil {
