@@ -59,7 +59,7 @@ func (c *cluster) restore(machines ...*machine) {
 
 // begin starts nodes in the background. The results arrive as the starts end, and stop ends the remaining ones.
 func (c *cluster) begin(machines ...*machine) (results <-chan error, stop func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute) // a repair asks in rounds of ten seconds
 	ended := make(chan error, len(machines))
 	var starting sync.WaitGroup
 	for _, m := range machines {

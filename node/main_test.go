@@ -11,6 +11,6 @@ import (
 func TestMain(m *testing.M) {
 	// Nodes wait more than they work, and so more of them run side by side than there
 	// are processors. Not so with the race detector: two tests keep a processor busy then.
-	testenv.SetParallel(14)
+	testenv.SetParallel(8)
 	m.Run()
 }
