@@ -6,6 +6,7 @@ import (
 	"flag"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"testing"
@@ -60,6 +61,9 @@ func SetParallel(n int) {
 		invariant.Violated("SetParallel was called outside a test binary: %v", err)
 	}
 }
+
+// CollectLess trades memory for time in tests that allocate much and measure no memory. Call it from TestMain.
+func CollectLess() { debug.SetGCPercent(400) }
 
 var configureRapid sync.Once
 
