@@ -300,7 +300,9 @@ func TestLearner(t *testing.T) {
 	c.start(m)
 	c.holds("a", "1")
 	c.stop(m)
-	if err := c.service().PromoteMember(t.Context(), id); !errors.Is(err, system.ErrLearnerBehind) {
+	bounded, cancel := context.WithTimeout(t.Context(), 30*time.Second) // a promotion would wait for the learner's vote
+	defer cancel()
+	if err := c.service().PromoteMember(bounded, id); !errors.Is(err, system.ErrLearnerBehind) {
 		t.Fatalf("promoted while it is down: %v", err)
 	}
 	c.start(m)
