@@ -509,6 +509,9 @@ func (g *generator) watchRequest() *pb.WatchCreateRequest {
 	if r.WatchId == -1 {
 		// Its notices would look like answers to requests for progress.
 		r.ProgressNotify = false
+		// etcd holds back a watch's responses until it has sent the one that confirms the
+		// creation, except for this ID. Past events would race with that confirmation.
+		r.StartRevision = min(r.StartRevision, 0)
 	}
 	return r
 }
