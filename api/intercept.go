@@ -21,6 +21,7 @@ import (
 type interceptors struct {
 	limiter  *limiter
 	cluster  Cluster
+	check    clusterCheck
 	routes   Routes
 	streams  *streams
 	metrics  *grpcMetrics
@@ -33,6 +34,9 @@ type interceptors struct {
 // unary is the interceptor of unary calls.
 func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (_ any, err error) {
 	defer i.recoverTo(ctx, &err)
+	if err := i.check.call(ctx); err != nil {
+		return nil, err
+	}
 	resp, err := i.serve(ctx, info.FullMethod, req, handler)
 	if err == nil { // a failed call gets no leader hint, because its caller may be unauthenticated
 		i.hints.addTrailer(ctx, req)
@@ -140,6 +144,9 @@ func (i *interceptors) admitCalls(ctx context.Context, req any, n int) error {
 func (i *interceptors) admitStream(
 	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
 ) error {
+	if err := i.check.call(ss.Context()); err != nil {
+		return err
+	}
 	if i.cluster.IsLearner() && info.FullMethod != pb.Maintenance_Snapshot_FullMethodName {
 		return apierr.ErrForLearner
 	}

@@ -46,6 +46,7 @@ var codesByText = map[string]Code{
 	Text(ErrTooManyRequests):             "too_many_requests",
 	Text(errTooManyHolds):                "too_many_holds",
 	Text(errTooManyWaiters):              "too_many_waiters",
+	Text(ErrWrongCluster):                "wrong_cluster",
 	Text(ErrNoSpace):                     "no_space",
 	Text(rpctypes.ErrGRPCCompacted):      "compacted",
 }
