@@ -4,6 +4,7 @@ package contract
 
 import (
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -15,6 +16,7 @@ func causeScenarios() []scenario {
 		{"cause_pause", pauseIsAnExpiry},
 		{"cause_lost_claim_retried", lostClaimIsRetried},
 		{"cause_lost_claim_lifted", lostClaimIsLifted},
+		{"cause_nested", nestedRefusalIsWrapped},
 	}
 }
 
@@ -60,7 +62,7 @@ func lostClaimIsRetried(e *env) {
 	w := e.loseClaim()
 	for ran := false; !ran; {
 		w.send("try")
-		ev := <-w.events
+		ev := w.next()
 		if ran = ev.kind == "ran"; !ran && ev.kind != "error" {
 			e.Fatalf("the retry printed %q, although no work has run", ev.kind)
 		}
@@ -73,4 +75,18 @@ func lostClaimIsRetried(e *env) {
 func lostClaimIsLifted(e *env) {
 	e.loseClaim()
 	e.awaitQueue(patience)
+}
+
+// nestedRefusalIsWrapped has a function find a second lock busy. A retry of the outer call would repeat its work.
+func nestedRefusalIsWrapped(e *env) {
+	e.connect(1)
+	inner := *e
+	inner.name = "inner." + e.lang.name
+	inner.enqueue()
+	w := e.spawn("nested", "holder", longTTL, "also="+inner.name)
+	w.send("start")
+	w.expect("ran")
+	if text := w.expect("error").text; !strings.Contains(text, inner.name) || !strings.Contains(text, e.name) {
+		e.Errorf("the error %q does not name both locks", text)
+	}
 }

@@ -1,4 +1,4 @@
-// Package contract tests that every client keeps the promises of docs/develop/client-contract.md. Each scenario
+// Package contract tests that every client and latchkey lock keep the promises of docs/develop/client-contract.md. Each scenario
 // drives a small worker program through real nodes and injected faults, both directly and behind nginx.
 //
 //	go test -tags integration,clients ./e2e/contract -run 'TestContract/python/direct/outage'
@@ -31,6 +31,7 @@
 //	also=NAME2          acquire both names in one call
 //	attempts=N          acquire again after a timeout, N times in all
 //	credentials=PATH    log in through a callback that reads USER:PASSWORD from the file
+//	ca=PATH             connect with TLS, and trust this CA
 //	hold_at_most_ms=N   print "lost hold_limit" if this bound ends the hold
 //	hold_at_least_ms=N
 //	listener=print      print the listener's events
@@ -54,7 +55,7 @@
 // until the command "release". It then leaves the block or releases the grant, and prints "done" whatever the result.
 // The command "close" closes the client on a new thread, and "close_inside" on the thread of the work. Both print "closed"
 // when the call returns, or "close_failed" after an error. With form=elect, "step_down" steps down on a new thread.
-// The options listener and hold_at_most_ms apply, and a listener can report the cause "closed".
+// The options listener and hold_at_most_ms apply.
 //
 // Mode "service" repeats one piece of work on a worker thread, each time under a new hold. The work appends the line "begin"
 // to the file journal=PATH, prints "working", sleeps for work_ms despite any signal to stop, and appends "end". SIGTERM
@@ -62,6 +63,13 @@
 //
 // Mode "claim" prints nothing at "start". At each command "try", it tries NAME once with hold_at_least_ms, and gives up after
 // wait_ms of an outage. It prints "ran TOKEN" after the release, "skipped" if the lock is busy, or "error TEXT".
+//
+// Mode "nested" holds NAME in a block, prints "ran", and tries the busy lock also=NAME2 in an inner block. It prints
+// "not_acquired TEXT" if the outer block's error says that its work has not run, and otherwise "error TEXT".
+//
+// # The command's worker
+//
+// It runs shell scripts under latchkey lock, in the modes "lock", "work", "service" and "claim". "cancel" sends SIGTERM.
 //
 // # The TypeScript worker
 //

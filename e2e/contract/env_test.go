@@ -55,6 +55,8 @@ type env struct {
 	*testing.T
 	cluster
 
+	// foreign is another cluster.
+	foreign cluster
 	lang    language
 	command []string
 	nginx   bool

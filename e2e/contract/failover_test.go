@@ -32,6 +32,7 @@ func failoverScenarios() []scenario {
 		{"closed_connections", func(e *env) { connectionsFail(e, 3, (*harness.Link).Reset) }},
 		{"idle_timeout", idleTimeout},
 		{"wrong_endpoints", wrongEndpoints},
+		{"dead_and_frozen_endpoints", deadAndFrozenEndpoints},
 	}
 	if testenv.Soak {
 		all = append(all, scenario{"long_wait", longWait})
@@ -124,6 +125,19 @@ func idleTimeout(e *env) {
 func longWait(e *env) {
 	e.connect(1)
 	e.contend(shortTTL).survive(130 * time.Second)
+}
+
+// deadAndFrozenEndpoints starts a worker while only one of four endpoints works.
+func deadAndFrozenEndpoints(e *env) {
+	e.connect(4)
+	e.links[0].SetCut(true)
+	e.links[1].SetBlackhole(true)
+	e.links[2].SetBlackhole(true)
+	w, token := e.holder(shortTTL)
+	w.quiet(shortTTL + expiryLag)
+	e.wantQueue(token)
+	w.release()
+	e.awaitQueue(shortTTL / 2) // sooner than an expiry
 }
 
 // wrongEndpoints lists other servers before the only node.

@@ -134,3 +134,15 @@ func (w *goWorker) claim(ctx context.Context) error {
 	}
 	return nil
 }
+
+func (w *goWorker) nested(ctx context.Context) error {
+	err := w.locks.TryDo(ctx, w.name, func(ctx context.Context, _ fence.Token) error {
+		fmt.Println("ran")
+		return w.locks.TryDo(ctx, w.options["also"], func(context.Context, fence.Token) error { return nil })
+	})
+	if errors.Is(err, client.ErrNotAcquired) {
+		fmt.Println("not_acquired", err)
+		return nil
+	}
+	return err
+}

@@ -6,8 +6,11 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -25,11 +28,9 @@ const goWorkerEnv = "LATCHKEY_E2E_CONTRACT_WORKER"
 var errThrown = errors.New("thrown on command")
 
 type goWorker struct {
-	locks     *client.Client
-	endpoints []string
-	name, id  string
-	ttl       time.Duration
-	options   map[string]string
+	workerArgs
+
+	locks *client.Client
 	// done is closed when the work has ended.
 	done chan struct{}
 	// leave receives the commands that the mode handles.
@@ -37,22 +38,16 @@ type goWorker struct {
 }
 
 func runGoWorker(args []string) error {
-	w := &goWorker{name: args[2], id: args[4], options: make(map[string]string), done: make(chan struct{}), leave: make(chan string, 1)}
-	for _, option := range args[5:] {
-		name, value, _ := strings.Cut(option, "=")
-		w.options[name] = value
-	}
-	w.endpoints = strings.Split(args[1], ",")
-	etcd, err := clientv3.New(w.config())
+	parsed, err := parseWorkerArgs(args)
 	if err != nil {
 		return err
 	}
-	defer etcd.Close()
-	if w.locks = client.New(etcd); w.options["listener"] != "" {
-		w.locks.SetListener(w.listen)
-	}
-	if w.ttl, err = time.ParseDuration(args[3] + "s"); err != nil {
+	w := &goWorker{workerArgs: parsed, done: make(chan struct{}), leave: make(chan string, 1)}
+	if w.locks, err = w.connect(); err != nil {
 		return err
+	}
+	if w.options["listener"] != "" {
+		w.locks.SetListener(w.listen)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -61,11 +56,11 @@ func runGoWorker(args []string) error {
 	for commands := bufio.NewScanner(os.Stdin); commands.Scan(); {
 		switch command := commands.Text(); command {
 		case "start":
-			go w.run(ctx, args[0])
+			go w.run(ctx)
 		case "cancel":
 			cancel()
 		case "close":
-			if args[0] == "work" {
+			if w.mode == "work" {
 				go w.closeAndReport()
 			} else {
 				_ = w.locks.Close(ctx)
@@ -81,6 +76,27 @@ func runGoWorker(args []string) error {
 	return nil
 }
 
+// connect uses Dial for host names, as the manual recommends, and otherwise the program's own etcd client.
+func (w *goWorker) connect() (*client.Client, error) {
+	if _, err := netip.ParseAddrPort(w.endpoints[0]); err == nil {
+		etcd, err := clientv3.New(w.config())
+		if err != nil {
+			return nil, err
+		}
+		return client.New(etcd), nil
+	}
+	config := client.Config{Endpoints: w.endpoints}
+	if file := w.options["ca"]; file != "" {
+		authority, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(authority)
+	}
+	return client.Dial(config)
+}
+
 func (w *goWorker) config() clientv3.Config {
 	config := clientv3.Config{Endpoints: w.endpoints}
 	if w.options["credentials"] != "" {
@@ -89,7 +105,7 @@ func (w *goWorker) config() clientv3.Config {
 	return config
 }
 
-func (w *goWorker) run(ctx context.Context, mode string) {
+func (w *goWorker) run(ctx context.Context) {
 	defer func() {
 		if r := recover(); r != nil && r != any(errThrown) {
 			panic(r)
@@ -99,10 +115,10 @@ func (w *goWorker) run(ctx context.Context, mode string) {
 	}()
 	run := map[string]func(context.Context) error{
 		"lock": w.lock, "lead": w.lead, "elect": w.elect, "schedule": w.schedule, "fleet": w.fleet, "burst": w.burst,
-		"work": w.work, "service": w.serveUntilSIGTERM, "claim": w.claim,
-	}[mode]
+		"work": w.work, "service": w.serveUntilSIGTERM, "claim": w.claim, "nested": w.nested,
+	}[w.mode]
 	if err := run(ctx); err != nil {
-		fmt.Println("error", err)
+		fmt.Println("error", strings.ReplaceAll(err.Error(), "\n", " "))
 	}
 }
 
@@ -168,11 +184,6 @@ func (w *goWorker) acquireOnce(ctx context.Context, session *client.Session, opt
 		return nil, 0, err
 	}
 	return grant, grant.Token(), nil
-}
-
-func (w *goWorker) duration(option string) time.Duration {
-	ms, _ := strconv.Atoi(w.options[option])
-	return time.Duration(ms) * time.Millisecond
 }
 
 func (w *goWorker) credentials(context.Context) (user, password string, err error) {

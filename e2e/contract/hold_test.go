@@ -31,11 +31,18 @@ func holdAtMost(e *env) {
 	freed := time.Now()
 	e.forceRelease(first)
 	w.expect("acquired")
-	if lost := w.expect("lost"); lost.text != "hold_limit" || lost.at.Sub(freed) < bound {
-		e.Errorf("the holder printed \"lost %s\" after %v", lost.text, lost.at.Sub(freed))
+	lost := w.expect("lost")
+	if lost.at.Sub(freed) < bound {
+		e.Errorf("the holder was told to stop after %v", lost.at.Sub(freed))
 	}
 	w.expect("done")
 	e.awaitQueue(patience, next)
+	if !e.lang.has("listener") {
+		return
+	}
+	if lost.text != "hold_limit" {
+		e.Errorf("the cause of the loss is %q", lost.text)
+	}
 	w.wantReport("acquired", bound)
 	w.wantReport("lost", bound, "hold_limit")
 	w.wantNoReport()

@@ -56,7 +56,11 @@ func shortOutage(e *env, setOutage func(bool)) {
 	})
 	e.await("a renewal", ttl, func() bool { return len(began) > 0 })
 	at := <-began
-	time.Sleep(time.Until(at.Add(ttl * 55 / 100)))
+	outage := ttl * 55 / 100
+	if e.lang.stopsEarly {
+		outage -= ttl / 4
+	}
+	time.Sleep(time.Until(at.Add(outage)))
 	setOutage(false)
 	w.quiet(time.Until(acquired.Add(ttl + expiryLag)))
 	e.wantQueue(token)

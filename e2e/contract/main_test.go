@@ -17,10 +17,16 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if os.Getenv(goWorkerEnv) == "" {
+	var err error
+	switch {
+	case os.Getenv(goWorkerEnv) != "":
+		err = runGoWorker(os.Args[1:])
+	case os.Getenv(commandWorkerEnv) != "":
+		err = runCommandWorker(os.Args[1:])
+	default:
 		os.Exit(harness.Run(m))
 	}
-	if err := runGoWorker(os.Args[1:]); err != nil {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -39,15 +45,19 @@ type language struct {
 	blockCalls []string
 	// reportsFirstName is set if the listener gets only the first name of several locks, as released programs may expect.
 	reportsFirstName bool
+	// stopsEarly is set if the holder is told to stop a quarter of the TTL before its lease can expire.
+	stopsEarly bool
 	// extra are scenarios for this client alone.
 	extra []scenario
 	// lacks matches the names of the scenarios that need a call which this client does not have.
 	lacks *regexp.Regexp
 }
 
+func (l language) has(feature string) bool { return l.lacks == nil || !l.lacks.MatchString(feature) }
+
 // applicable removes the scenarios that the client cannot run.
 func (l language) applicable(all []scenario) []scenario {
-	return slices.DeleteFunc(all, func(s scenario) bool { return l.lacks != nil && l.lacks.MatchString(s.name) })
+	return slices.DeleteFunc(all, func(s scenario) bool { return !l.has(s.name) })
 }
 
 var languages = []language{
@@ -64,6 +74,11 @@ var languages = []language{
 	{
 		name: "typescript", command: typeScriptCommand, cycleCalls: 4, blockCalls: []string{"sessions", "acquire", "renew", "close"},
 		extra: eventLoopScenarios(), lacks: typeScriptLacks,
+	},
+	{
+		name: "command", grpc: true, env: []string{commandWorkerEnv + "=1"}, command: commandCommand, stopsEarly: true,
+		blockCalls: []string{"opensession", "acquire", "range", "leaserevoke"},
+		extra:      []scenario{{"abort_block", func(e *env) { abortKeepsLock(e, "block") }}}, lacks: commandLacks,
 	},
 }
 
@@ -96,6 +111,7 @@ func TestContract(t *testing.T) {
 	t.Parallel()
 	// With several shards, a session's lease is often on another shard than its lock.
 	shared := startCluster(t, "--initial-splits", faults.Splits(testenv.Sized(2, 4)))
+	foreign := startNodes(t, 1)
 	var recipe sync.WaitGroup
 	defer recipe.Wait()
 	recipe.Go(func() { t.Run("recipe", func(t *testing.T) { runRecipe(t, shared) }) })
@@ -108,7 +124,7 @@ func TestContract(t *testing.T) {
 			for _, route := range []string{"direct", "nginx"} {
 				routes.Go(func() {
 					t.Run(route, func(t *testing.T) {
-						base := env{lang: lang, command: command, nginx: route == "nginx", cluster: shared}
+						base := env{lang: lang, command: command, nginx: route == "nginx", cluster: shared, foreign: foreign}
 						runScenarios(t, base, lang.applicable(base.scenarios()))
 					})
 				})
@@ -124,7 +140,7 @@ func (e *env) scenarios() []scenario {
 		return all // the others have their own proxy or do not depend on one
 	}
 	return slices.Concat(all, transientScenarios(), holdScenarios(), listenerScenarios(), fleetScenarios(), electScenarios(),
-		stopScenarios(), causeScenarios(), e.transportScenarios(), []scenario{{"round_trips", roundTrips}})
+		stopScenarios(), causeScenarios(), e.transportScenarios(), nameScenarios(), clusterScenarios(), []scenario{{"round_trips", roundTrips}})
 }
 
 func runScenarios(t *testing.T, base env, scenarios []scenario) {

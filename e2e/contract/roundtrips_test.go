@@ -9,6 +9,9 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
+// surveyWork are the requests by which a new client checks its endpoints' cluster.
+var surveyWork = []string{"version", "check", "memberlist"}
+
 // roundTrips counts the requests of a block under a free lock. docs/design/clients.md says why each is needed.
 func roundTrips(e *env) {
 	// A stall of the machine adds a probe or a renewal, but never removes a request.
@@ -25,7 +28,9 @@ func roundTrips(e *env) {
 		w.release()
 		got := m.take()
 		e.awaitQueue(harness.Promptly)
-		maps.DeleteFunc(got, func(kind string, _ int) bool { return slices.Contains([]string{dialWork, streamWork}, kind) })
+		maps.DeleteFunc(got, func(kind string, _ int) bool {
+			return slices.Contains([]string{dialWork, streamWork}, kind) || slices.Contains(surveyWork, kind)
+		})
 		if maps.Equal(got, want) {
 			return
 		}

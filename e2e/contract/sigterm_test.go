@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,44 +21,58 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// The work of a service is shorter than half its TTL.
-const serviceTTL, serviceWork = 3 * time.Second, 500 * time.Millisecond
+const (
+	// The work of a service outlasts any lease that is no longer renewed.
+	serviceTTL, serviceWork = 3 * time.Second, 6 * time.Second
+	rivalWork               = 100 * time.Millisecond
+	// servicesAtOnce keeps the machine responsive enough for so short a TTL.
+	servicesAtOnce = 10
+)
 
-// TestSIGTERMOverlapsNoWork stops a service at random moments beside a rival. The soak tier does so 34 times for each form
-// and language.
+// TestSIGTERMOverlapsNoWork stops a service at random moments beside a rival. The soak tier does so 102 times for each language.
 func TestSIGTERMOverlapsNoWork(t *testing.T) {
-	nodes := startNodes(t, 1)
+	nodes, running := startNodes(t, 1), make(chan struct{}, servicesAtOnce)
+	rnd := rand.New(rand.NewPCG(testenv.Seed(t), 0))
+	var scenarios []scenario
 	for _, lang := range languages {
-		t.Run(lang.name, func(t *testing.T) {
-			var scenarios []scenario
-			for _, form := range []string{"block", "grant", "lead"} {
-				scenarios = append(scenarios, scenario{form, func(e *env) { terminateService(e, form) }})
+		command := lang.command(t)
+		forms := slices.DeleteFunc([]string{"block", "grant", "lead"}, func(form string) bool { return !lang.has(form) })
+		for i := range testenv.Sized(3, 102) {
+			form, delay := forms[i%len(forms)], time.Duration(rnd.Int64N(int64(serviceWork+2*rivalWork)))
+			if i < len(forms) {
+				delay /= 4 // at least one stop of each form leaves more than a TTL of work
 			}
-			runScenarios(t, env{lang: lang, command: lang.command(t), cluster: nodes}, lang.applicable(scenarios))
-		})
+			scenarios = append(scenarios, scenario{fmt.Sprint(lang.name, "_", form, "_", i), func(e *env) {
+				running <- struct{}{}
+				defer func() { <-running }()
+				e.lang, e.command = lang, command
+				terminateService(e, form, delay)
+			}})
+		}
 	}
+	runScenarios(t, env{cluster: nodes}, scenarios)
 }
 
-func terminateService(e *env, form string) {
+func terminateService(e *env, form string, delay time.Duration) {
 	e.connect(1)
 	journal := filepath.Join(e.TempDir(), "journal")
 	stopRival := e.startRival(journal)
-	rnd := rand.New(rand.NewPCG(testenv.Seed(e.T), 0))
-	for range testenv.Sized(2, 34) {
-		w := e.spawn("service", "service", serviceTTL, "form="+form, "journal="+journal, fmt.Sprint("work_ms=", serviceWork.Milliseconds()))
-		w.send("start")
-		w.expect("working")
-		time.Sleep(time.Duration(rnd.Int64N(int64(2 * serviceWork))))
-		check(e.T, w.signal(syscall.SIGTERM))
-		w.awaitExit()
-	}
+	w := e.spawn("service", "service", serviceTTL, "form="+form, "journal="+journal, fmt.Sprint("work_ms=", serviceWork.Milliseconds()))
+	w.send("start")
+	w.expect("working")
+	time.Sleep(delay)
+	check(e.T, w.signal(syscall.SIGTERM))
+	w.awaitExit()
+	var lines string
+	e.await("a hand-off to the rival", patience, func() bool {
+		text, err := os.ReadFile(journal)
+		check(e.T, err)
+		lines = string(text)
+		return strings.HasSuffix(lines, "rival\n")
+	})
 	stopRival()
-	text, err := os.ReadFile(journal)
-	check(e.T, err)
-	lines := string(text)
-	e.require(strings.Contains(lines, "end\nrival\n"), "a hand-off to the rival")
 	if begun, alone := strings.Count(lines, "begin\n"), strings.Count(lines, "begin\nend\n"); alone != begun {
-		e.Errorf("%d of %d pieces of work were overlapped or cut short", begun-alone, begun)
+		e.Errorf("after SIGTERM at %v, %d of %d pieces of work were overlapped or cut short", delay, begun-alone, begun)
 	}
 }
 
@@ -69,7 +84,7 @@ func (e *env) startRival(journal string) (stop func()) {
 	running.Go(func() {
 		for ctx.Err() == nil {
 			err := locks.Do(ctx, e.name, func(context.Context, fence.Token) error {
-				defer time.Sleep(serviceWork / 5)
+				defer time.Sleep(rivalWork)
 				return appendLine(journal, "rival")
 			})
 			if err != nil && ctx.Err() == nil {

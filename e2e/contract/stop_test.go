@@ -12,8 +12,8 @@ import (
 // stopScenarios check that only the program ends its lock.
 func stopScenarios() []scenario {
 	all := []scenario{
-		{"stop_grant_expires", unreleasedGrantExpires},
-		{"stop_grant_released", releaseAfterClose},
+		{"stop_grant_renewed", closeKeepsGrant},
+		{"stop_grant_cut_off", closedHolderIsCutOff},
 		{"stop_orphan", orphanKeepsLock},
 		{"stop_elect_step_down", slowStepDown},
 		{"stop_block_hold_limit", holdLimitAfterClose},
@@ -41,18 +41,13 @@ func (e *env) working(form string, ttl time.Duration, options ...string) (w *wor
 // expectBoth waits for two events in either order.
 func (w *worker) expectBoth(one, other string) {
 	w.e.Helper()
-	select {
-	case ev := <-w.events:
-		switch ev.kind {
-		case one:
-			w.expect(other)
-		case other:
-			w.expect(one)
-		default:
-			w.e.Fatalf("%s printed %q, want %q and %q", w.id, ev.kind+" "+ev.text, one, other)
-		}
-	case <-time.After(patience):
-		w.e.Fatalf("%s printed neither %q nor %q", w.id, one, other)
+	switch ev := w.next(); ev.kind {
+	case one:
+		w.expect(other)
+	case other:
+		w.expect(one)
+	default:
+		w.e.Fatalf("%s printed %q, want %q and %q", w.id, ev.kind+" "+ev.text, one, other)
 	}
 }
 
@@ -112,28 +107,30 @@ func slowStepDown(e *env) {
 	e.await("the resignation", shortTTL/2, func() bool { return e.queue()[0] == next })
 }
 
-func unreleasedGrantExpires(e *env) {
-	const ttl = 2 * shortTTL
-	w, token, next := e.working("grant", ttl, "listener=print")
+// closeKeepsGrant has work that outlasts the close by more than a TTL.
+func closeKeepsGrant(e *env) {
+	w, token, next := e.working("grant", shortTTL, "listener=print")
 	w.wantReport("acquired", 0)
 	w.send("close")
 	w.expectBoth("stopping", "closed")
-	w.wantReport("lost", 0, "closed")
-	w.quiet(ttl / 4)
+	w.quiet(shortTTL + expiryLag)
 	e.wantQueue(token, next)
-	e.awaitQueue(ttl+expiryLag, next)
+	w.wantNoReport()
 	w.release()
+	e.awaitQueue(shortTTL/2, next) // sooner than an expiry
+	w.wantReport("released", shortTTL)
 	w.wantNoReport()
 }
 
-func releaseAfterClose(e *env) {
-	w, token, next := e.working("grant", longTTL)
+// closedHolderIsCutOff checks that the close does not hide a later loss from the listener.
+func closedHolderIsCutOff(e *env) {
+	w, _, next := e.working("grant", shortTTL, "listener=print")
+	w.wantReport("acquired", 0)
 	w.send("close")
 	w.expectBoth("stopping", "closed")
-	w.quiet(time.Second)
-	e.wantQueue(token, next)
-	w.release()
-	e.awaitQueue(harness.Promptly, next)
+	e.setCut(true)
+	w.wantReport("lost", 0, "expired")
+	e.awaitQueue(shortTTL, next)
 }
 
 func orphanKeepsLock(e *env) {

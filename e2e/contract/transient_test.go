@@ -24,6 +24,7 @@ func transientScenarios() []scenario {
 		{"busy_timeout", busyTimeout},
 		{"password_rotation", passwordRotation},
 		{"revoked_waiter", revokedWaiter},
+		{"lost_login", lostLoginIsRepeated},
 	}
 }
 
@@ -92,6 +93,24 @@ func revokedWaiter(e *env) {
 	check(e.T, err)
 	waiter.expect("error")
 	e.awaitQueue(harness.Promptly, blocker)
+}
+
+// lostLoginIsRepeated never responds to the first login.
+func lostLoginIsRepeated(e *env) {
+	e.relay = new(relay)
+	file, store := e.startWithAuth()
+	store("old")
+	var lost atomic.Bool
+	e.relay.set(func(_ http.ResponseWriter, c *call) bool {
+		if !c.is("authenticate") || lost.Swap(true) {
+			return false
+		}
+		<-c.Context().Done()
+		return true
+	})
+	_, token := e.holder(longTTL, "credentials="+file)
+	e.wantQueue(token)
+	e.require(lost.Load(), "a lost login")
 }
 
 // enableAuth adds the user "worker", who may use the scenario's lock, and logs the scenario's client in as root.

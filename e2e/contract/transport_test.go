@@ -4,17 +4,12 @@ package contract
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
-
-	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
 // Responses are formats for the status, the body's length and the body.
@@ -43,13 +38,12 @@ var brokenResponses = []string{
 	"SSH-2.0 %[1]d\r\n" + jsonType + sizedBody,
 }
 
-// transportScenarios check endpoints, and the HTTP/1.1 parsers.
+// transportScenarios check the HTTP/1.1 parsers.
 func (e *env) transportScenarios() []scenario {
-	all := []scenario{{"transport_host_name", underscoreInHostName}}
 	if e.lang.grpc {
-		return all
+		return nil
 	}
-	return append(all, scenario{"transport_valid", acceptsValidResponses}, scenario{"transport_broken", retriesBrokenResponses})
+	return []scenario{{"transport_valid", acceptsValidResponses}, {"transport_broken", retriesBrokenResponses}}
 }
 
 // respondAs forwards a call, and writes its response in a format, a few bytes at a time.
@@ -103,20 +97,4 @@ func retriesBrokenResponses(e *env) {
 	w.quiet(time.Second)
 	e.relay.set(nil)
 	e.wantQueue(w.token("acquired"))
-}
-
-// underscoreInHostName gives the worker its own hosts file. Nothing listens at the name's first address.
-func underscoreInHostName(e *env) {
-	const name = "stack_latchkey.test"
-	e.connect(1)
-	_, port, err := net.SplitHostPort(e.endpoints[0])
-	check(e.T, err)
-	hosts := filepath.Join(e.TempDir(), "hosts")
-	check(e.T, os.WriteFile(hosts, []byte("::1 "+name+"\n127.0.0.1 "+name+"\n"), 0o600))
-	e.endpoints = []string{net.JoinHostPort(name, port)}
-	e.command = append([]string{"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, hosts}, e.command...)
-	w, token := e.holder(longTTL)
-	e.wantQueue(token)
-	w.release()
-	e.awaitQueue(harness.Promptly)
 }

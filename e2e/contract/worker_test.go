@@ -108,22 +108,30 @@ func (w *worker) send(command string) {
 	check(w.e.T, err)
 }
 
+// next returns the next event.
+func (w *worker) next() event {
+	w.e.Helper()
+	select {
+	case ev, ok := <-w.events:
+		if !ok {
+			w.e.Fatalf("%s exited", w.id)
+		}
+		return ev
+	case <-time.After(patience):
+		w.e.Fatalf("%s printed nothing within %v; the queue is %v", w.id, patience, w.e.queue())
+		return event{}
+	}
+}
+
 // expect returns the next event, which must be of the given kind. It skips events of the ignored kinds.
 func (w *worker) expect(kind string, ignored ...string) event {
 	w.e.Helper()
-	for timeout := time.After(patience); ; {
-		select {
-		case ev, ok := <-w.events:
-			switch {
-			case !ok:
-				w.e.Fatalf("%s exited, want %q", w.id, kind)
-			case ev.kind == kind:
-				return ev
-			case !slices.Contains(ignored, ev.kind):
-				w.e.Fatalf("%s printed %q, want %q", w.id, ev.kind+" "+ev.text, kind)
-			}
-		case <-timeout:
-			w.e.Fatalf("%s did not print %q within %v; the queue is %v", w.id, kind, patience, w.e.queue())
+	for {
+		switch ev := w.next(); {
+		case ev.kind == kind:
+			return ev
+		case !slices.Contains(ignored, ev.kind):
+			w.e.Fatalf("%s printed %q, want %q", w.id, ev.kind+" "+ev.text, kind)
 		}
 	}
 }

@@ -14,9 +14,11 @@ type Link struct {
 	// Addr is where clients connect to.
 	Addr   string
 	listen net.Listener
-	to     []string
+	to     atomic.Pointer[[]string]
 	wg     sync.WaitGroup
 	paused atomic.Bool
+	// accepted counts all connections, including refused ones.
+	accepted atomic.Int64
 
 	// mu protects the remaining fields.
 	mu             sync.Mutex
@@ -49,7 +51,14 @@ func NewBalancer(tb testing.TB, to ...string) *Link {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	k := &Link{Addr: l.Addr().String(), listen: l, to: to, conns: make(map[*linked]struct{})}
+	return NewLinkOn(tb, l, to...)
+}
+
+// NewLinkOn is like NewBalancer on a listener, which it closes.
+func NewLinkOn(tb testing.TB, l net.Listener, to ...string) *Link {
+	tb.Helper()
+	k := &Link{Addr: l.Addr().String(), listen: l, conns: make(map[*linked]struct{})}
+	k.to.Store(&to)
 	k.wg.Go(k.accept)
 	tb.Cleanup(func() {
 		closeAll(k.listen)
@@ -66,7 +75,9 @@ func (k *Link) accept() {
 		if err != nil {
 			return
 		}
-		out, err := net.Dial("tcp", k.to[turn%len(k.to)])
+		k.accepted.Add(1)
+		to := *k.to.Load()
+		out, err := net.Dial("tcp", to[turn%len(to)])
 		if err != nil {
 			closeAll(in)
 			continue
@@ -182,3 +193,12 @@ func (k *Link) SetIdleTimeout(d time.Duration) {
 
 // SetPaused holds back the data that clients send, or delivers it again.
 func (k *Link) SetPaused(on bool) { k.paused.Store(on) }
+
+// Redirect ends all connections, and passes new ones to another address.
+func (k *Link) Redirect(to string) {
+	k.to.Store(&[]string{to})
+	k.Reset()
+}
+
+// Accepted returns the number of connections so far.
+func (k *Link) Accepted() int64 { return k.accepted.Load() }
