@@ -9,6 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/internal/client/addresses"
 )
 
 // Of a name's three addresses, one accepts connections and stays silent, and one refuses them. Only Linux routes all of
@@ -21,7 +23,7 @@ func TestAddressRotationAndDNSOutage(t *testing.T) {
 	check(t, err)
 	defer frozen.Close()
 	var outage atomic.Bool
-	dialer := rotateAddresses(func(context.Context, string) ([]string, error) {
+	dialer := addresses.RotateAmong(func(context.Context, string) ([]string, error) {
 		if outage.Load() {
 			return nil, &net.DNSError{IsTimeout: true}
 		}

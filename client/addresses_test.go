@@ -11,6 +11,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"github.com/latchkey-db/latchkey/internal/client/addresses"
 )
 
 func TestAddressRotationVerifiesTheName(t *testing.T) {
@@ -23,7 +25,7 @@ func TestAddressRotationVerifiesTheName(t *testing.T) {
 	check(t, err)
 	roots := x509.NewCertPool()
 	roots.AddCert(server.Certificate())
-	dialer := rotateAddresses(func(context.Context, string) ([]string, error) { return []string{host}, nil }, 0)
+	dialer := addresses.RotateAmong(func(context.Context, string) ([]string, error) { return []string{host}, nil }, 0)
 	for name, want := range map[string]bool{"example.com": true, "other.test": false} {
 		etcd := dial(t, clientv3.Config{Endpoints: []string{name + ":" + port}, TLS: &tls.Config{RootCAs: roots}, DialOptions: []grpc.DialOption{dialer}})
 		if got := (&extraConn{ClientConn: etcd.ActiveConnection()}).connect(t.Context()); got != want {

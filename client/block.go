@@ -38,11 +38,11 @@ func (g *Grant) run(ctx context.Context, work func(*block) error) (err, interrup
 		close(b.exited)
 		_ = g.Release(ctx) // after an error, the lease expires
 	}()
-	err = work(b)
+	err = resultOfWork(g.name, work(b))
 	if cause := b.stopped.Load(); cause != nil {
 		interrupted = *cause
 	}
-	return err, cmp.Or(g.Lost(), interrupted)
+	return err, cmp.Or(g.ended(), interrupted)
 }
 
 // enter registers a block, unless the session is closing or has ended.
@@ -59,24 +59,24 @@ func (s *Session) enter(b *block) error {
 // stop tells the work to stop, but keeps the lock. It is idempotent.
 func (b *block) stop(cause error) {
 	if b.stopped.CompareAndSwap(nil, &cause) {
-		go b.warnUntilExit()
+		go b.grant.s.warnUntil(b.grant.context(), b.exited, b.grant.name)
 	}
 	b.cancel(cause)
 }
 
-func (b *block) warnUntilExit() {
-	g, began := b.grant, time.Now()
-	ticker := time.NewTicker(g.s.ttl)
+// warnUntil logs once per TTL that work has ignored its notice to stop, until done is closed or ctx ends.
+func (s *Session) warnUntil(ctx context.Context, done <-chan struct{}, name string) {
+	began, ticker := time.Now(), time.NewTicker(s.ttl)
 	defer ticker.Stop()
 	for {
 		select {
-		case <-b.exited:
+		case <-done:
 			return
-		case <-g.Context().Done():
+		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			g.s.c.etcd.GetLogger().Sugar().Warnw("the work has not stopped, so the client keeps its lock or leadership",
-				"name", g.name, "waited", time.Since(began).Round(time.Second))
+			s.c.etcd.GetLogger().Sugar().Warnw("the work has not stopped, so the client keeps its lock or leadership",
+				"name", name, "waited", time.Since(began).Round(time.Second))
 		}
 	}
 }
@@ -119,7 +119,7 @@ func goroutineID() (id uint64) {
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx. The caller must cancel it.
 func (g *Grant) joined(ctx context.Context) joinedContext {
 	// It derives from the grant, so that Err reports an expiry immediately after a pause of the process.
-	first, cancel := context.WithCancelCause(g.Context())
+	first, cancel := context.WithCancelCause(g.context())
 	both, detach := bounded(first, ctx)
 	return joinedContext{held{both, func(cause error) { cancel(cause); detach() }, g.s.life}, ctx}
 }

@@ -49,7 +49,7 @@ func TestHoldAtLeast(t *testing.T) {
 	const minimum = 2 * time.Second
 	for cause, end := range map[error]func(context.Context, *Grant) error{
 		ErrReleased: func(ctx context.Context, g *Grant) error { return g.Release(ctx) },
-		ErrClosed:   func(ctx context.Context, g *Grant) error { return g.s.c.Close(ctx) },
+		ErrClosed:   func(ctx context.Context, g *Grant) error { return g.s.Close(ctx) },
 	} {
 		for timeout, result := range map[time.Duration]error{time.Hour: nil, time.Second: context.DeadlineExceeded} {
 			synctest.Test(t, func(t *testing.T) {

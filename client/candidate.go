@@ -51,7 +51,7 @@ func (l *leadership) stop(cause error) {
 // separate goroutine and may call StepDown and Close. A panic is recovered and logged.
 //
 // When it gets 0, onChange should stop the leader's work and wait for it. The candidate resigns or campaigns again only
-// after that call has returned. Without onChange, closing the client leaves the leader's lease to expire.
+// after that call has returned. Without onChange, a closed client stays the leader until the candidate's Close.
 func (c *Client) Elect(election, value string, ttl time.Duration, onChange func(fence.Token)) *Candidate {
 	running, stop := context.WithCancelCause(c.open)
 	cand := &Candidate{running: running, stop: stop, done: make(chan struct{}), elected: make(chan struct{})}

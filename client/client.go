@@ -1,20 +1,14 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode/utf8"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
-	"github.com/latchkey-db/latchkey/client/internal/login"
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
@@ -122,79 +116,4 @@ func (c *Client) within(ctx context.Context) (context.Context, context.CancelFun
 	ctx, cancelOuter := bounded(ctx, c.open)
 	ctx, cancel := bounded(ctx, c.conns.alive)
 	return ctx, func() { cancel(); cancelOuter() }
-}
-
-// MinTTL is the shortest session TTL. Servers grant leases in whole seconds.
-const MinTTL = time.Second
-
-// Open starts a session and renews it until it is closed or expires. The TTL is rounded up to whole
-// seconds, and the server may raise it to its minimum. A TTL below MinTTL returns ErrOption. While the
-// cluster is unavailable, Open retries until ctx ends.
-func (c *Client) Open(ctx context.Context, ttl time.Duration) (*Session, error) {
-	return c.OpenFor(ctx, ttl, "")
-}
-
-// OpenFor is like Open, but places the session on the shard of the named lock. Acquiring that lock, or
-// another of its shard, then involves no other shard. The session can still hold any lock. The name has no
-// effect on etcd or in a clientv3 namespace.
-func (c *Client) OpenFor(ctx context.Context, ttl time.Duration, name string) (*Session, error) {
-	return c.openFor(ctx, ttl, name, false)
-}
-
-// openFor retries after a credentials callback has stopped working only if awaitCredentials is set.
-func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, awaitCredentials bool) (*Session, error) {
-	if ttl < MinTTL {
-		return nil, ErrOption
-	}
-	ctx, cancel := c.within(ctx)
-	defer cancel()
-	type granted struct {
-		*clientv3.LeaseGrantResponse
-		sent time.Duration
-	}
-	// A lease granted to a duplicate attempt has no keys and expires by itself.
-	r := &request{c: c}
-	resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (granted, error) {
-		sent := c.clock()
-		resp, err := c.grant(ctx, r, int64((ttl-1)/time.Second)+1, name)
-		if err == nil && c.clock()-sent >= safe(time.Duration(resp.TTL)*time.Second) {
-			err = context.DeadlineExceeded // the response came too late to use the lease
-		}
-		if !awaitCredentials {
-			err = login.Permanent(err)
-		}
-		return granted{resp, sent}, c.conns.retryForeign(err)
-	})
-	if err != nil {
-		return nil, cmp.Or(context.Cause(c.open), context.Cause(c.conns.alive), err)
-	}
-	c.conns.reached.Store(true) // the grant may have gone through a wrapper
-	s := &Session{
-		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
-		slots: make(map[string]*slot),
-	}
-	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
-	acquiring, endAcquires := context.WithCancelCause(s.life.Context)
-	s.acquiring = held{acquiring, endAcquires, s.life}
-	if !c.adopt(s) {
-		s.life.end(ErrClosed) // the lease has no keys and expires by itself
-		return nil, ErrClosed
-	}
-	s.start(s.renew)
-	return s, nil
-}
-
-// grant grants a lease with a TTL in seconds, on the shard of the named lock if possible.
-func (c *Client) grant(ctx context.Context, r *request, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
-	if name != "" && utf8.ValidString(name) && !c.plain.Load() && c.keysAreLiteral() {
-		resp, err := latchkeyv1.NewLocksClient(r).OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
-		if err == nil {
-			return &clientv3.LeaseGrantResponse{ID: clientv3.LeaseID(resp.SessionId), TTL: resp.TtlMs / 1000}, nil
-		}
-		if status.Code(err) != codes.Unimplemented {
-			return nil, clientv3.ContextError(ctx, err)
-		}
-		c.markPlain()
-	}
-	return r.leases().Grant(ctx, ttl)
 }

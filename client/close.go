@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,8 +14,8 @@ import (
 //   - The lock of Do, TryDo, Lead or a callback of Elect is renewed until that function returns, and is then released.
 //     Close waits for that until the deadline of ctx, or else for one TTL. It then returns an error, and the renewals continue.
 //     If such a function calls Close, it waits for none of them.
-//   - Any other grant is reported as lost, and its lease is left to expire. Grant.Release, Session.Close and
-//     Candidate.Close still release it earlier.
+//   - Any other grant is renewed until Grant.Release, Session.Close or Candidate.Close, or until the process exits.
+//     Close does not wait for that.
 //
 // Close closes the other sessions as Session.Close does. It also closes the connections of NewRouting, but not an etcd
 // client that was passed in. The connections of Dial close after the last lease has ended.
@@ -46,58 +47,81 @@ func (c *Client) Close(ctx context.Context) error {
 			if err := b.await(ctx); err != nil {
 				return err
 			}
-		} else if s.abandoned.Load() {
-			return s.abandon(ctx)
+		} else if s.outlivesClient.Load() {
+			return s.drain(ctx)
 		}
 		return s.Close(ctx)
 	})
 }
 
-// stopHolders ends the acquires of a closed client's session, and stops and returns its block. Without a block, it marks
-// the session as abandoned if the program may still use its lease.
+// stopHolders ends the acquires of a closed client's session, tells its holders to stop, and returns its block. Without a block,
+// the session outlives the client if the program may still use its lease.
 func (s *Session) stopHolders() *block {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closing = true
-	s.acquiring.cancel(ErrClosed)
+	grants := s.grantsLocked()
+	for _, g := range grants {
+		g.currentTenure() // its notice keeps ErrClosed as the first cause
+	}
+	s.notice.cancel(ErrClosed)
 	if s.block != nil {
 		s.block.stop(ErrClosed)
 		return s.block
 	}
-	used := s.exposed.Load()
-	for _, sl := range s.slots {
-		used = used || sl.grant != nil
+	if s.closed || len(grants) == 0 && !s.exposed.Load() || s.outlivesClient.Swap(true) {
+		return nil
 	}
-	if used && !s.closed {
-		s.abandoned.Store(true)
+	for _, g := range grants {
+		go s.warnUntil(g.context(), nil, g.name)
+	}
+	if len(grants) == 0 {
+		go s.warnUntil(s.life, nil, fmt.Sprintf("session %x", int64(s.id)))
 	}
 	return nil
 }
 
-// abandon reports the grants as lost, removes the waiters' entries, and stops the renewals. It first keeps the minimums
-// that the server does not.
-func (s *Session) abandon(ctx context.Context) error {
-	var kept, others []*Grant
-	var waiters []*slot
-	s.mu.Lock()
+func (s *Session) grantsLocked() (grants []*Grant) {
 	for _, sl := range s.slots {
-		switch g := sl.grant; {
-		case g == nil:
-			waiters = append(waiters, sl)
-		case g.ReleaseDelay() > 0:
-			kept = append(kept, g)
-		default:
-			others = append(others, g)
+		if sl.grant != nil {
+			grants = append(grants, sl.grant)
 		}
 	}
+	return grants
+}
+
+// drain removes the waiters' entries of a session that outlives its client. It then waits for the minimums that the server does
+// not keep, because the process may exit next.
+func (s *Session) drain(ctx context.Context) error {
+	s.mu.Lock()
+	grants := s.grantsLocked()
+	waiters := slices.DeleteFunc(slices.Collect(maps.Values(s.slots)), func(sl *slot) bool { return sl.grant != nil })
 	s.mu.Unlock()
-	for _, g := range others {
-		g.end(ErrClosed)
-	}
 	evicting, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeGrace)
 	defer cancel()
-	_ = each(waiters, func(sl *slot) error { return sl.evict(evicting, nil) }) // after an error, the entry expires
-	return afterMinimum(ctx, func(context.Context) error { s.life.end(ErrClosed); return nil }, kept...)
+	_ = each(waiters, func(sl *slot) error { return sl.evict(evicting, nil) }) // the sweeper retries
+	return each(grants, func(g *Grant) error {
+		if report := g.report.Load(); report != nil {
+			report.stopExpecting()
+		}
+		if g.ReleaseDelay() > 0 && !g.awaitMinimum(ctx) {
+			return context.Cause(ctx)
+		}
+		return nil
+	})
+}
+
+// discardIfDrained closes a session that has outlived its client, once the program cannot use its lease any more.
+func (s *Session) discardIfDrained() {
+	if !s.outlivesClient.Load() || s.exposed.Load() {
+		return
+	}
+	s.mu.Lock()
+	drained := len(s.grantsLocked()) == 0
+	s.mu.Unlock()
+	if drained {
+		s.discard()
+	}
 }
 
 // closeGrace is how long Close waits if its context has already ended.
@@ -199,7 +223,7 @@ func (s *Session) afterEnd() {
 	case closed: // its revocation does that
 	case lifting:
 		time.AfterFunc(expiry, s.discard)
-	case s.abandoned.Load():
+	case s.outlivesClient.Load(): // a release may still come
 		time.AfterFunc(expiry, func() { s.c.forget(s) })
 	default:
 		s.c.forget(s)

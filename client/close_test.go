@@ -109,35 +109,77 @@ func running(t *testing.T) bool {
 	return strings.Contains(profile.String(), `"`+t.Name()+`"`)
 }
 
-func TestCloseRevokesOnlyUnusedLeases(t *testing.T) {
-	for name, test := range map[string]struct {
-		use         func(*testing.T, *fake)
-		revocations int64
-	}{
-		"released": {func(t *testing.T, f *fake) { t.Helper(); check(t, f.hold(t, "a").Release(t.Context())) }, 1},
-		"held":     {func(t *testing.T, f *fake) { t.Helper(); f.hold(t, "a") }, 0},
-		"exposed":  {func(_ *testing.T, f *fake) { f.ID() }, 0},
+// Each use of a session returns the context of its work, and the call that ends the use.
+func TestClosedClientRenewsUntilTheRelease(t *testing.T) {
+	type use func(*testing.T, *fake) (context.Context, func(context.Context) error)
+	for name, begin := range map[string]use{
+		"grant": func(t *testing.T, f *fake) (context.Context, func(context.Context) error) {
+			t.Helper()
+			g := f.hold(t, "a")
+			return g.Context(), g.Release
+		},
+		"last grant": func(t *testing.T, f *fake) (context.Context, func(context.Context) error) {
+			t.Helper()
+			first, last := f.hold(t, "a"), f.hold(t, "b")
+			context.AfterFunc(first.Context(), func() { _ = first.Release(t.Context()) })
+			return last.Context(), last.Release
+		},
+		"group": func(t *testing.T, f *fake) (context.Context, func(context.Context) error) {
+			t.Helper()
+			g, err := f.AcquireAll(t.Context(), []string{"a", "b"})
+			check(t, err)
+			return g.Context(), g.Release
+		},
+		"lease ID": func(t *testing.T, f *fake) (context.Context, func(context.Context) error) {
+			t.Helper()
+			f.ID()
+			g := f.hold(t, "a")
+			context.AfterFunc(g.Context(), func() { _ = g.Release(t.Context()) })
+			return f.Context(), f.Close
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, began := newFake(t), time.Now()
 				f.c.closeEtcd = true
-				test.use(t, f)
+				f.c.SetListener(func(e Event) {
+					if e.Kind == EventLost {
+						t.Errorf("%s was reported as lost: %v", e.Name, e.Err)
+					}
+				})
+				work, end := begin(t, f)
 				for range 2 {
 					check(t, f.c.Close(t.Context()))
 				}
-				wantError(t, context.Cause(f.Context()), ErrClosed)
+				wantError(t, context.Cause(work), ErrClosed)
 				if time.Since(began) > 0 {
 					t.Error("Close has waited")
 				}
-				time.Sleep(fakeTTL + time.Second)
-				if got := f.revocations.Load(); got != test.revocations {
-					t.Errorf("got %d revocations, want %d", got, test.revocations)
+				time.Sleep(3 * fakeTTL)
+				if f.Left() < fakeTTL/2 || f.revocations.Load() > 0 {
+					t.Fatalf("the lease has %v left after %d revocations", f.Left(), f.revocations.Load())
+				}
+				check(t, end(t.Context()))
+				synctest.Wait()
+				if got := f.revocations.Load(); got != 1 {
+					t.Errorf("got %d revocations, want 1", got)
 				}
 				wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
 			})
 		})
 	}
+}
+
+func TestCloseRevokesAnUnusedLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		check(t, f.hold(t, "a").Release(t.Context()))
+		check(t, f.c.Close(t.Context()))
+		wantError(t, context.Cause(f.Context()), ErrClosed)
+		if got := f.revocations.Load(); got != 1 {
+			t.Errorf("got %d revocations, want 1", got)
+		}
+	})
 }
 
 func TestCloseRemovesTheWaitersOfAUsedSession(t *testing.T) {

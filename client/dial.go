@@ -63,6 +63,7 @@ func Dial(config Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
+	connect(etcd, addressNetwork{etcd, config})
 	c := New(etcd)
 	c.ttl, c.closeEtcd = ttl, true
 	return c, nil

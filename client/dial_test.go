@@ -20,18 +20,25 @@ import (
 	"github.com/latchkey-db/latchkey/fence"
 )
 
-func TestInterruptedCloseKeepsItsConnections(t *testing.T) {
+func TestClosedClientKeepsAMinimumAndItsConnections(t *testing.T) {
+	const minimum = 3 * fakeTTL
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f, began := newFake(t), time.Now()
 		f.c.closeEtcd = true
-		g, err := f.Acquire(t.Context(), "a", HoldAtLeast(3*fakeTTL))
+		g, err := f.Acquire(t.Context(), "a", HoldAtLeast(minimum))
 		check(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		wantError(t, f.c.Close(ctx), context.Canceled)
-		time.Sleep(3*fakeTTL - time.Second)
-		check(t, g.Lost())
-		time.Sleep(fakeTTL + 2*time.Second)
+		wantError(t, g.Lost(), ErrClosed)
+		wantError(t, g.Release(ctx), context.Canceled)
+		time.Sleep(minimum - time.Second)
+		check(t, g.ended())
+		check(t, f.c.Close(t.Context()))
+		if took := time.Since(began); took != minimum {
+			t.Errorf("Close returned after %v, want %v", took, minimum)
+		}
+		synctest.Wait()
 		wantError(t, f.c.etcd.Ctx().Err(), context.Canceled)
 	})
 }

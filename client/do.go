@@ -14,7 +14,8 @@ import (
 // ends with ctx or with the grant, or when the client is closed. A closed client keeps the lock until work returns.
 //
 // Do returns the error of work. If the grant ended before work returned, the error also matches that of Grant.Lost.
-// Otherwise it matches ErrClosed if the client was closed meanwhile.
+// Otherwise it matches ErrClosed if the client was closed meanwhile. If work has failed to acquire another lock, the
+// error is a *NestedError.
 func (c *Client) Do(ctx context.Context, name string, work func(context.Context, fence.Token) error, opts ...Option) error {
 	g, err := c.Acquire(ctx, name, opts...)
 	if err != nil {
@@ -35,7 +36,7 @@ func (c *Client) TryDo(ctx context.Context, name string, work func(context.Conte
 func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) error) error {
 	err, interrupted := g.run(ctx, func(b *block) error { return work(b.joinedContext, g.Token()) })
 	if interrupted != nil && !errors.Is(err, interrupted) {
-		return errors.Join(interrupted, err)
+		return errors.Join(failed(g.name, interrupted), err)
 	}
 	return err
 }
@@ -46,12 +47,14 @@ func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) 
 // If the deadline of ctx passes while the lock is busy, Acquire returns the cause of ctx. If the cluster has not
 // confirmed that the caller is queued, the error also matches ErrUnavailable.
 func (c *Client) Acquire(ctx context.Context, name string, opts ...Option) (*Grant, error) {
-	return c.acquire(ctx, name, true, opts)
+	g, err := c.acquire(ctx, name, true, opts)
+	return g, failed(name, err)
 }
 
 // TryAcquire is like Acquire, but returns ErrNotAcquired instead of waiting in the queue.
 func (c *Client) TryAcquire(ctx context.Context, name string, opts ...Option) (*Grant, error) {
-	return c.acquire(ctx, name, false, opts)
+	g, err := c.acquire(ctx, name, false, opts)
+	return g, failed(name, err)
 }
 
 func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Option) (*Grant, error) {

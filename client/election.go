@@ -12,6 +12,11 @@ import (
 // Campaign waits until the session leads the election, which is compatible with etcd's
 // concurrency.Election. The grant represents the leadership, and Release resigns.
 func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant, error) {
+	g, err := s.campaign(ctx, election, value)
+	return g, failed(election, err)
+}
+
+func (s *Session) campaign(ctx context.Context, election, value string) (*Grant, error) {
 	return s.acquireBy(ctx, election, true, func(sc *scope, sl *slot) (place, error) {
 		return line{slot: sl, election: true}.acquire(sc.context(), value, true)
 	})

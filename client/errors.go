@@ -3,6 +3,8 @@ package client
 import (
 	"errors"
 	"fmt"
+
+	"github.com/latchkey-db/latchkey/internal/client/onecluster"
 )
 
 // Reasons for the end of a session or a grant, as returned by Grant.Lost and context.Cause.
@@ -27,6 +29,8 @@ var (
 	// ErrUnavailable is returned by a Client's Do, TryDo, Acquire and TryAcquire if their deadline passes although the lock
 	// is not known to be busy. The error also matches the context's cause.
 	ErrUnavailable = errors.New("client: the cluster did not serve the request in time")
+	// ErrDifferentClusters is returned instead of a session or a grant while the endpoints belong to several clusters.
+	ErrDifferentClusters = onecluster.ErrConflict
 	// ErrNoLeader is returned by Leader if the election has no candidate.
 	ErrNoLeader = errors.New("client: the election has no leader")
 	// ErrOption is returned for an invalid lock name, TTL or option.

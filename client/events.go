@@ -23,7 +23,7 @@ const (
 	EventAcquireFailed EventKind = "acquire_failed"
 	// EventReleased has the Name and the Duration of a hold that the program has ended.
 	EventReleased EventKind = "released"
-	// EventLost has the Name, the Duration of the hold, and the result of Grant.Lost as Err.
+	// EventLost has the Name, the Duration of the hold, and the cause as Err.
 	EventLost EventKind = "lost"
 	// EventRenewalFailed has the Err of a failed attempt, or of a renewal that is overdue. The session keeps trying.
 	EventRenewalFailed EventKind = "renewal_failed"
@@ -55,17 +55,25 @@ func (l *listener) acquired(s *Session, name string, began time.Duration, g *Gra
 	}
 	l.expect(1)
 	l.emit(Event{Kind: EventAcquired, Name: name, Duration: granted - began})
-	report := sync.OnceFunc(func() {
-		e := Event{Kind: EventLost, Name: name, Duration: s.c.clock() - granted, Err: g.Lost()}
-		// Closing etcd or the client also causes ErrClosed, but releases nothing.
-		if errors.Is(e.Err, ErrReleased) || errors.Is(e.Err, ErrClosed) && s.c.conns.alive.Err() == nil && !s.abandoned.Load() {
+	report := &endReport{stopExpecting: sync.OnceFunc(func() { l.expect(-1) })}
+	report.send = sync.OnceFunc(func() {
+		e := Event{Kind: EventLost, Name: name, Duration: s.c.clock() - granted, Err: g.ended()}
+		// Closing etcd also causes ErrClosed, but releases nothing.
+		if errors.Is(e.Err, ErrReleased) || errors.Is(e.Err, ErrClosed) && s.c.conns.alive.Err() == nil {
 			e.Kind, e.Err = EventReleased, nil
 		}
 		l.emit(e)
-		l.expect(-1)
+		report.stopExpecting()
 	})
-	g.reportEnd = &report
-	context.AfterFunc(g.context().Context, report)
+	g.report.Store(report)
+	context.AfterFunc(g.context().Context, report.send)
+}
+
+// endReport is the event for the end of a grant. Its functions are idempotent.
+type endReport struct {
+	send func()
+	// stopExpecting keeps Client.Close from waiting for the event.
+	stopExpecting func()
 }
 
 // renewalFailed reports the error of an attempt, unless that is nil or the attempt was cancelled.

@@ -59,6 +59,7 @@ func (cs *connections) lacksLocks(ctx context.Context, err error, conn *grpc.Cli
 
 // retryForeign makes a proxy's error transient, for a call that may have gone through a wrapper instead of request.send.
 func (cs *connections) retryForeign(err error) error {
+	cs.cluster.Observe(err)
 	if err != nil && cs.reached.Load() && foreign(nil, err) {
 		return errForeignResponse
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/fence"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 // Lead runs work whenever this process is the only leader of an election. It campaigns with value on a
@@ -35,14 +36,14 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 	}
 	for {
 		s, err := c.openFor(ctx, ttl, election, true)
-		if c.retryLogin(ctx, err) {
+		if c.retryLogin(ctx, err) || c.retryConflict(ctx, election, err) {
 			continue
 		}
 		if err != nil {
-			return cmp.Or(context.Cause(ctx), err)
+			return cmp.Or(context.Cause(ctx), failed(election, err))
 		}
 		s.single = true
-		g, interrupted := s.Campaign(ctx, election, value)
+		g, interrupted := s.campaign(ctx, election, value)
 		if interrupted != nil {
 			_ = s.Close(ctx) // after an error, the lease expires
 		} else {
@@ -51,11 +52,26 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 				return cmp.Or(err, context.Cause(ctx))
 			}
 		}
-		if !leaseEnded(interrupted) && !errors.Is(interrupted, ErrTaken) && !c.retryLogin(ctx, interrupted) {
-			return interrupted
+		if !leaseEnded(interrupted) && !errors.Is(interrupted, ErrTaken) && !c.retryLogin(ctx, interrupted) && !c.retryConflict(ctx, election, interrupted) {
+			return failed(election, interrupted)
 		}
 		if err := sleep(ctx, retryPause); err != nil {
 			return err
 		}
 	}
+}
+
+// conflictPause is the time between two campaigns while the endpoints belong to different clusters.
+const conflictPause = 5 * time.Second
+
+// retryConflict logs err, pauses and returns true if the endpoints belong to different clusters. A restore can cause that for a while.
+func (c *Client) retryConflict(ctx context.Context, election string, err error) bool {
+	if !errors.Is(err, ErrDifferentClusters) {
+		return false
+	}
+	c.etcd.GetLogger().Sugar().Errorw("the candidate cannot campaign", "election", election, "error", err)
+	ctx, cancel := c.within(ctx)
+	defer cancel()
+	_ = sleep(ctx, hedge.Jitter(conflictPause)) // the next attempt reports an ended context
+	return true
 }

@@ -25,11 +25,14 @@ func TestListenerSeesEachEndOnce(t *testing.T) {
 		_, _ = f.TryAcquire(t.Context(), "b")
 		time.Sleep(time.Second)
 		check(t, errors.Join(g.Release(t.Context()), g.Release(t.Context())))
-		f.hold(t, "c")
+		g = f.hold(t, "c")
 		check(t, f.c.Close(t.Context()))
+		time.Sleep(time.Second)
+		check(t, g.Release(t.Context()))
+		synctest.Wait()
 		want := []string{
 			"acquired a 0s false", "lost a 10ms true", "acquired b 0s false", "acquire_failed b 0s true", "released b 1s false",
-			"acquired c 0s false", "lost c 0s true",
+			"acquired c 0s false", "released c 1s false",
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)

@@ -15,9 +15,7 @@ func TestInvalidInput(t *testing.T) {
 	acquire := func(name string, opts ...Option) error { _, err := s.Acquire(t.Context(), name, opts...); return err }
 	_, noTTL := c.Open(t.Context(), 0)
 	for _, err := range []error{noTTL, acquire("a", Permits(3, 2)), acquire("a", Shared(), Permits(1, 2))} {
-		if err != ErrOption { //nolint:errorlint // released programs may compare like this
-			t.Errorf("got %v, want ErrOption itself", err)
-		}
+		wantError(t, err, ErrOption)
 	}
 	for _, err := range []error{acquire("\xff"), acquire("a", As("\xff")), acquire("a", Metadata("\xff"))} {
 		if !errors.Is(err, ErrOption) || !strings.Contains(err.Error(), "UTF-8") {

@@ -24,14 +24,16 @@ type Session struct {
 	single bool
 	// life ends before the lease can have ended.
 	life *lifetime
-	// acquiring bounds all acquires. It ends with life, when the client is closed, or when Close begins to wait for a minimum.
+	// notice tells the program to stop. It ends with life, or when the client is closed.
+	notice held
+	// acquiring bounds all acquires. It ends with notice, or when Close begins to wait for a minimum.
 	acquiring held
 	// leader is the member that leads the lease's shard, if a routing client knows it.
 	leader atomic.Uint64
 	// exposed is set once the program has read the lease's ID, with which it can hold locks that the client does not see.
 	exposed atomic.Bool
-	// abandoned is set if closing the client leaves the lease to expire.
-	abandoned atomic.Bool
+	// outlivesClient is set if the client was closed while the program could still use the lease outside a block.
+	outlivesClient atomic.Bool
 	// running counts the session's goroutines, which end with life.
 	running sync.WaitGroup
 
@@ -59,7 +61,7 @@ type Session struct {
 const retryPause = 50 * time.Millisecond
 
 // ID returns the ID of the session's lease. The program can then attach other keys and locks to the lease, so
-// Client.Close leaves it to expire. Session.Close revokes it.
+// even a closed client renews it until Session.Close.
 func (s *Session) ID() clientv3.LeaseID {
 	s.exposed.Store(true)
 	return s.id
@@ -71,9 +73,9 @@ func (s *Session) TTL() time.Duration { return s.ttl }
 // Left returns how long the lease is guaranteed to last without another renewal.
 func (s *Session) Left() time.Duration { return s.life.left() }
 
-// Context returns a context that is cancelled when the session is closed, or before its lease can
+// Context returns a context that is cancelled when the session or its client is closed, or before its lease can
 // expire. context.Cause returns the reason.
-func (s *Session) Context() context.Context { return s.life }
+func (s *Session) Context() context.Context { return &s.notice }
 
 // revoke returns nil when the lease no longer exists.
 func (s *Session) revoke(ctx context.Context) error {

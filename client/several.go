@@ -11,7 +11,7 @@ import (
 type Group struct {
 	// grants are sorted by name.
 	grants []*Grant
-	held   held
+	tenure *tenure
 }
 
 // AcquireAll waits until the session holds all the named locks. After an error it holds none of them.
@@ -38,15 +38,14 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 		return nil, err
 	}
 	o.deferMinimum = len(names) > 1
-	all, end := context.WithCancelCause(s.life)
-	group := &Group{held: held{all, end, s.life}}
-	waiting, cancel := bounded(ctx, all)
+	group := &Group{tenure: s.newTenure()}
+	waiting, cancel := bounded(ctx, group.tenure.Context)
 	defer cancel()
 	for _, name := range sorted {
 		g, err := s.acquireUnbounded(waiting, name, wait, &o)
 		if err == nil {
 			group.grants = append(group.grants, g)
-			context.AfterFunc(g.Context(), func() { end(g.Lost()) })
+			context.AfterFunc(g.context(), func() { group.tenure.cancel(g.ended()) })
 			err = group.Lost()
 		}
 		if err == nil && len(group.grants) == len(sorted) {
@@ -54,7 +53,7 @@ func (s *Session) acquireAll(ctx context.Context, names []string, wait bool, opt
 		}
 		if err != nil {
 			_ = group.Release(ctx) // after an error, the release continues in the background
-			return nil, err
+			return nil, failed(name, err)
 		}
 	}
 	return group, nil
@@ -68,7 +67,7 @@ func (g *Group) bound(ctx context.Context, s *Session, h holdTimes) error {
 			return err
 		}
 	}
-	return s.bound(h, func() *held { return &g.held }, g.grants...)
+	return s.bound(h, func() *held { return &g.tenure.held }, g.grants...)
 }
 
 // Grant returns the grant of one of the locks, which has its fencing token. It returns nil for another name.
@@ -79,18 +78,18 @@ func (g *Group) Grant(name string) *Grant {
 	return nil
 }
 
-// Context returns a context that is cancelled when any of the grants ends. The other locks stay held until
-// Release.
-func (g *Group) Context() context.Context { return g.held }
+// Context returns a context that is cancelled when any of the grants ends or the client is closed. The other locks stay
+// held until Release.
+func (g *Group) Context() context.Context { return &g.tenure.notice }
 
 // Lost returns nil while all locks are held, and then the reason why the first grant ended.
 func (g *Group) Lost() error {
 	for _, one := range g.grants {
-		if err := one.Lost(); err != nil {
-			g.held.cancel(err) // without waiting for the AfterFunc
+		if err := one.ended(); err != nil {
+			g.tenure.cancel(err) // without waiting for the AfterFunc
 		}
 	}
-	return context.Cause(g.held.Context)
+	return context.Cause(g.tenure.notice.Context)
 }
 
 // Release cancels the group's context and then releases all locks, as Grant.Release does. The loss of any lock
@@ -103,6 +102,6 @@ func (g *Group) Release(ctx context.Context) error {
 }
 
 func (g *Group) release(ctx context.Context) error {
-	g.held.cancel(ErrReleased)
+	g.tenure.cancel(ErrReleased)
 	return each(g.grants, func(one *Grant) error { return one.release(ctx, ErrReleased) })
 }

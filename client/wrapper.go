@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/client/onecluster"
 )
 
 // unwrappedKV is the type of clientv3's own KV.
@@ -29,14 +30,14 @@ type countedKV struct {
 // Get counts an attempt and sends it.
 func (kv countedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	kv.r.begin()
-	resp, err := kv.KV.Get(ctx, key, opts...)
+	resp, err := kv.KV.Get(kv.r.c.conns.cluster.Pin(ctx), key, opts...)
 	return resp, kv.r.c.conns.retryForeign(err)
 }
 
 // Txn counts an attempt and starts it.
 func (kv countedKV) Txn(ctx context.Context) clientv3.Txn {
 	kv.r.begin()
-	return wrappedTxn{kv.KV.Txn(ctx), kv.r.c.conns}
+	return wrappedTxn{kv.KV.Txn(kv.r.c.conns.cluster.Pin(ctx)), kv.r.c.conns}
 }
 
 // wrappedTxn is a wrapper's transaction, for which a proxy's error is transient.
@@ -64,6 +65,23 @@ func (t wrappedTxn) Commit() (*clientv3.TxnResponse, error) {
 	return resp, t.conns.retryForeign(err)
 }
 
+// pinnedLease keeps the grants and revocations of a wrapper in the client's cluster.
+type pinnedLease struct {
+	clientv3.Lease
+
+	cluster *onecluster.Check
+}
+
+// Grant grants a lease.
+func (l pinnedLease) Grant(ctx context.Context, ttl int64) (*clientv3.LeaseGrantResponse, error) {
+	return l.Lease.Grant(l.cluster.Pin(ctx), ttl)
+}
+
+// Revoke revokes a lease.
+func (l pinnedLease) Revoke(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseRevokeResponse, error) {
+	return l.Lease.Revoke(l.cluster.Pin(ctx), id)
+}
+
 // keysAreLiteral reports whether the client's KV is known to pass keys on unchanged. Calls to the lock
 // service bypass a wrapper such as namespace.NewKV, so they would take a different lock.
 func (c *Client) keysAreLiteral() bool {
@@ -78,7 +96,7 @@ func (c *Client) probeWrapper(ctx context.Context, key string, p place) {
 		return
 	}
 	resp, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return clientv3.NewKV(c.etcd).Get(ctx, key, clientv3.WithRev(p.rev))
+		return clientv3.NewKV(c.etcd).Get(c.conns.cluster.Pin(ctx), key, clientv3.WithRev(p.rev))
 	})
 	if err == nil || errors.Is(err, rpctypes.ErrPermissionDenied) {
 		c.literal.Store(new(err == nil && len(resp.Kvs) == 1 && resp.Kvs[0].CreateRevision == p.token))

@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -17,6 +20,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/client/addresses"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -34,7 +38,11 @@ type connection struct {
 	keepAlive, keepAliveTimeout time.Duration
 	// awaitStragglers makes requireOneCluster wait for every endpoint until its timeout.
 	awaitStragglers bool
-	refusals        refusals
+	// surveyed is the only cluster that requireOneCluster has found, or 0.
+	surveyed atomic.Uint64
+	// onlyAddress is set for a connection to one node. It points to the IP address to dial, or to "" for any of the endpoint's.
+	onlyAddress *string
+	refusals    refusals
 }
 
 // at returns a connection with the same settings and only one endpoint.
@@ -58,6 +66,16 @@ func (c *connection) addresses() []string {
 	return slices.DeleteFunc(all, func(address string) bool { return address == "" })
 }
 
+// dialsAddresses reports whether the command chooses among the addresses of a host name. gRPC's own dialer never leaves a frozen
+// first address, but only that dialer supports HTTPS_PROXY.
+func (c *connection) dialsAddresses() bool {
+	names := slices.DeleteFunc(c.addresses(), func(endpoint string) bool { return addresses.Name(endpoint) == "" })
+	return len(names) > 0 && !slices.ContainsFunc(names, func(endpoint string) bool {
+		proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: addresses.Name(endpoint)}})
+		return proxy != nil || err != nil
+	})
+}
+
 func (c *connection) usesTLS() bool {
 	return c.requireTLS || !c.tls.Empty() || c.tls.TrustedCAFile != "" || c.tls.InsecureSkipVerify || strings.HasPrefix(c.endpoints, "https://")
 }
@@ -79,6 +97,9 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 		DialKeepAliveTime: c.keepAlive, DialKeepAliveTimeout: cmp.Or(c.keepAliveTimeout, c.dialTimeout),
 		Logger:      etcdlog.New(slog.New(slog.DiscardHandler)), // Run prints the error
 		DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(c.refusals.unary), grpc.WithChainStreamInterceptor(c.refusals.stream)},
+	}
+	if c.dialsAddresses() {
+		config.DialOptions = append(config.DialOptions, addresses.Only(*cmp.Or(c.onlyAddress, new(string))))
 	}
 	config.Username, config.Password = c.user, c.password
 	if name, password, ok := strings.Cut(c.user, ":"); ok && c.password == "" {
@@ -110,9 +131,14 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 	}
 }
 
-// callAnonymously sends one request without a login. It fails at once if the node is unreachable.
-func (c *connection) callAnonymously(ctx context.Context, address, method string, request, response any) error {
-	etcd, err := (&connection{endpoints: address, tls: c.tls, requireTLS: c.usesTLS(), commandTimeout: c.commandTimeout}).open(ctx)
+// anonymous returns a connection without a login to one endpoint. Unless address is "", it dials that IP address.
+func (c *connection) anonymous(endpoint, address string) *connection {
+	return &connection{endpoints: endpoint, onlyAddress: &address, tls: c.tls, requireTLS: c.usesTLS(), commandTimeout: c.commandTimeout}
+}
+
+// callOnce sends one request on a new connection. It fails at once if the node is unreachable.
+func (c *connection) callOnce(ctx context.Context, method string, request, response any) error {
+	etcd, err := c.open(ctx)
 	if err != nil {
 		return err
 	}

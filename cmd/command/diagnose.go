@@ -59,7 +59,7 @@ func diagnose(ctx context.Context, failure error) []string {
 
 // ping sends an anonymous request that fails at once if the node is unreachable or has no leader.
 func (c *connection) ping(ctx context.Context, address string) error {
-	return c.callAnonymously(clientv3.WithRequireLeader(ctx), address, pb.Maintenance_Status_FullMethodName, new(pb.StatusRequest), new(pb.StatusResponse))
+	return c.anonymous(address, "").callOnce(clientv3.WithRequireLeader(ctx), pb.Maintenance_Status_FullMethodName, new(pb.StatusRequest), new(pb.StatusResponse))
 }
 
 func (c *connection) explainPing(err error) string {
