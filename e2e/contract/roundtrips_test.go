@@ -9,8 +9,8 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// surveyWork are the requests by which a new client checks its endpoints' cluster.
-var surveyWork = []string{"version", "check", "memberlist"}
+// incidentalWork is not part of a block: connections, the monitor of a hold that lasts, and a new client's survey of its endpoints.
+var incidentalWork = []string{dialWork, streamWork, "monitor", "version", "check", "memberlist"}
 
 // roundTrips counts the requests of a block under a free lock. docs/design/clients.md says why each is needed.
 func roundTrips(e *env) {
@@ -28,9 +28,7 @@ func roundTrips(e *env) {
 		w.release()
 		got := m.take()
 		e.awaitQueue(harness.Promptly)
-		maps.DeleteFunc(got, func(kind string, _ int) bool {
-			return slices.Contains([]string{dialWork, streamWork}, kind) || slices.Contains(surveyWork, kind)
-		})
+		maps.DeleteFunc(got, func(kind string, _ int) bool { return slices.Contains(incidentalWork, kind) })
 		if maps.Equal(got, want) {
 			return
 		}
