@@ -28,7 +28,7 @@ const (
 // and a crashed leader misses the ticks until its lease expires; a Locker prevents both.
 //
 // The elector does not know when a job ends. Close resigns at once, so call it only after the scheduler's Shutdown has
-// succeeded. If the client is closed instead, no further job starts, and the leadership is left to expire.
+// succeeded. If the client is closed instead, no further job starts, and the leadership lasts until Close or the exit of the process.
 type Elector struct {
 	*client.Candidate
 
