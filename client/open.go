@@ -47,6 +47,7 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),
 	}
+	s.stopTime = hedge.Reserve(ctx, s.ttl)
 	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
 	s.notice = held{Context: s.life.Context, life: s.life}.child()
 	s.acquiring = s.notice.child()

@@ -20,6 +20,8 @@ type Session struct {
 	c   *Client
 	id  clientv3.LeaseID
 	ttl time.Duration
+	// stopTime is the end of the lease that the holder needs for stopping its work. A renewal should succeed before it.
+	stopTime time.Duration
 	// single is set before the first acquire if the session ends with its only grant.
 	single bool
 	// life ends before the lease can have ended.

@@ -240,7 +240,7 @@ func hold(ctx context.Context, grant *client.Grant, until <-chan time.Time) erro
 func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.Session, error) {
 	ctx, cancel := f.bounded(ctx)
 	defer cancel()
-	session, err := c.OpenFor(f.withSurvey(ctx), f.ttl, f.name)
+	session, err := c.OpenFor(hedge.WithReserve(f.withSurvey(ctx), graceParts), f.ttl, f.name)
 	if err != nil && context.Cause(ctx) != nil {
 		err = context.Cause(ctx)
 	}
