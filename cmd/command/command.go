@@ -115,19 +115,24 @@ func Known(args []string) bool {
 		subcommand(rootFor(Streams{}, args[0]), args[0]) != nil)
 }
 
-// Run runs a subcommand and returns its exit code. The caller cancels ctx on SIGINT and SIGTERM.
+// Run runs a subcommand until it ends or ctx is cancelled, and returns its exit code.
 func Run(ctx context.Context, args []string, s Streams) int {
+	return exitCode(dispatch(ctx, args, s))
+}
+
+// dispatch runs a subcommand, and prints the error that it returns.
+func dispatch(ctx context.Context, args []string, s Streams) error {
 	args, hoisted := hoist(args)
 	root := rootFor(s, args[0])
 	if hoisted && subcommand(root, args[0]) == nil {
 		// The argument is not quoted, because it may be a misplaced password.
 		_, _ = fmt.Fprintln(s.Err, "latchkey: the connection flags are not followed by a command that takes them; see latchkey --help")
-		return exitUsage
+		return errUsage
 	}
 	root.SetArgs(normalize(root, args))
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		return 0
+		return nil
 	}
 	if text := err.Error(); text != "" {
 		_, _ = fmt.Fprintf(s.Err, "latchkey %s: %s\n", args[0], escape(redact.Message(text))) // there is nowhere else to report to
@@ -135,8 +140,14 @@ func Run(ctx context.Context, args []string, s Streams) int {
 			_, _ = fmt.Fprintf(s.Err, "  %s\n", escape(redact.Message(line)))
 		}
 	}
+	return err
+}
+
+func exitCode(err error) int {
 	var exit *exitError
 	switch {
+	case err == nil:
+		return 0
 	case errors.As(err, &exit):
 		return exit.code
 	case errors.Is(err, errUsage):

@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,9 +28,9 @@ const tokenVariable = "LATCHKEY_FENCING_TOKEN"
 
 const lockHelp = `Acquire a lock, run COMMAND, and exit with its exit status.
 
-COMMAND runs in its own process group, and the lock is held until the whole group
-has exited. The fencing token is in ` + tokenVariable + `. If the lease cannot
-be renewed, the group receives SIGTERM, and then SIGKILL before the lease expires.
+The lock is held until COMMAND and all of its descendants have exited. If the lease
+cannot be renewed, they receive SIGTERM, and then SIGKILL before the lease expires.
+The fencing token is in ` + tokenVariable + `.
 Without -- and COMMAND, print the token and hold the lock until interrupted.
 
 The exit status is 75 if the lock is still busy after --wait or waiting would
@@ -45,12 +46,16 @@ type lockFlags struct {
 	killAfter   time.Duration
 	metadata    string
 	shared      bool
+	daemon      bool
 	permits, of int
 	client      string
 	name        string
 	program     []string
 	// job runs the program. It is nil if there is none.
-	job *job.Job
+	job job.Job
+	// ended is when the job ended, or zero if it has not run. killedBy is the signal that killed its program, or 0.
+	ended    time.Time
+	killedBy syscall.Signal
 }
 
 func lockCommand(s Streams) *cobra.Command {
@@ -60,6 +65,9 @@ func lockCommand(s Streams) *cobra.Command {
 		Args: f.parse,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			code, err := f.run(cmd.Context(), s)
+			if sig := f.fatalSignal(cmd.Context(), err); sig != 0 {
+				return &signalError{sig, &exitError{128 + int(sig), withoutCode(err)}}
+			}
 			if code != 0 {
 				return &exitError{code, err}
 			}
@@ -78,6 +86,7 @@ func lockCommand(s Streams) *cobra.Command {
 	set.DurationVar(&f.holdAtLeast, "hold-at-least", 0, "keep the lock unavailable this long even if COMMAND exits earlier")
 	set.DurationVar(&f.holdAtMost, "hold-at-most", 0, "terminate COMMAND and give up the lock after this long")
 	set.DurationVar(&f.killAfter, "kill-after", 0, "kill COMMAND this long after SIGINT, SIGTERM or --hold-at-most")
+	set.BoolVar(&f.daemon, "daemon", false, "release the lock when COMMAND itself exits, and leave its descendants running")
 	return cmd
 }
 
@@ -103,8 +112,8 @@ func (f *lockFlags) parse(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("--hold-at-least and --kill-after must not be negative; %w", errUsage)
 	case f.holdAtMost != 0 && f.holdAtMost < f.holdAtLeast:
 		return fmt.Errorf("--hold-at-most must not be negative or below --hold-at-least; %w", errUsage)
-	case len(f.program) == 0 && (f.holdAtLeast > 0 || f.killAfter > 0):
-		return fmt.Errorf("--hold-at-least and --kill-after require a command; %w", errUsage)
+	case len(f.program) == 0 && (f.holdAtLeast > 0 || f.killAfter > 0 || f.daemon):
+		return fmt.Errorf("--daemon, --hold-at-least and --kill-after require a command; %w", errUsage)
 	case semaphore && f.shared:
 		return fmt.Errorf("--shared cannot be combined with --permits or --of; %w", errUsage)
 	case semaphore && (f.permits < 1 || f.permits > f.of || f.of > math.MaxInt32):
@@ -126,7 +135,7 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	defer func() { _ = etcd.Close() }()
 	if len(f.program) > 0 {
 		// The next holder waits for neither the start nor the exit of the job's watchdog.
-		f.job = job.New()
+		f.job = job.New(job.Options{Daemon: f.daemon})
 		defer f.job.Close()
 	}
 	c := client.New(etcd)

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"runtime"
 	"slices"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -22,6 +24,8 @@ const (
 	graceParts = 4
 	// takenGrace caps that time after a force-release, when the next holder may be running already.
 	takenGrace = time.Second
+	// signalDelay is how much later than the program this process may notice a signal that was sent to both.
+	signalDelay = 100 * time.Millisecond
 )
 
 var (
@@ -44,6 +48,9 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 		}
 	}
 	cmd := exec.Command(f.program[0], f.program[1:]...)
+	if errors.Is(cmd.Err, exec.ErrDot) && runtime.GOOS != "windows" {
+		cmd.Err = nil // the caller's PATH has a relative directory, which a shell searches too
+	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.In, s.Out, s.Err
 	cmd.Env = append(slices.Clone(s.Environ), tokenVariable+"="+grant.Token().String())
 	err := f.job.Start(ctx, cmd, session.Left)
@@ -54,11 +61,33 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 		return exitFailed, err
 	}
 	prepareRelease()
-	code, lost := f.supervise(ctx, f.job, session, grant, limit)
+	result, lost := f.supervise(ctx, f.job, session, grant, limit)
+	f.ended, f.killedBy = time.Now(), result.Signal
 	if lost != nil {
 		return exitFailed, fmt.Errorf("lost lock %q and terminated the command: %w", f.name, lost)
 	}
-	return code, nil
+	if result.Err != nil {
+		return exitFailed, fmt.Errorf("run the command under lock %q: %w", f.name, result.Err)
+	}
+	return result.Code, nil
+}
+
+// fatalSignal returns the signal from which the process must die after run has returned err, or 0. A shell ends a loop
+// or a script only if its child has died from SIGINT.
+func (f *lockFlags) fatalSignal(ctx context.Context, err error) syscall.Signal {
+	cause, interrupted := errors.AsType[job.Interrupted](context.Cause(ctx))
+	switch {
+	case f.ended.IsZero():
+		if interrupted && err != nil {
+			return cause.Signal
+		}
+		return 0
+	case err != nil:
+		return 0
+	case cause.Signal == syscall.SIGINT && cause.At.Sub(f.ended) > signalDelay:
+		return cause.Signal // during a slow release, so the program had no chance to handle it
+	}
+	return f.killedBy
 }
 
 // prepareRelease builds the codecs of a release's messages. Their first use takes longer than a local round trip, and the
@@ -70,7 +99,7 @@ func prepareRelease() {
 }
 
 // supervise waits for the job. It ends the job if the lock is lost or about to expire, or if limit fires, and returns why.
-func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.Session, grant *client.Grant, limit <-chan time.Time) (code int, lost error) {
+func (f *lockFlags) supervise(ctx context.Context, j job.Job, session *client.Session, grant *client.Grant, limit <-chan time.Time) (result job.Result, lost error) {
 	grace := session.TTL() / graceParts
 	stop := func(reason error, within time.Duration) {
 		if lost == nil && within > 0 {
@@ -82,11 +111,12 @@ func (f *lockFlags) supervise(ctx context.Context, j *job.Job, session *client.S
 	interrupted, ended, check := ctx.Done(), grant.Context().Done(), time.After(0)
 	for {
 		select {
-		case code = <-j.Done():
-			if lost == nil {
-				lost = grant.Lost()
+		case result = <-j.Done():
+			lost = cmp.Or(lost, grant.Lost())
+			if lost == nil && errors.Is(result.Err, job.ErrDeadline) {
+				lost = errNotRenewed
 			}
-			return code, lost
+			return result, lost
 		case <-interrupted: // the job relays the signal itself
 			interrupted = nil
 			if f.killAfter > 0 {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -93,7 +94,7 @@ func alive(pid int) bool {
 }
 
 // The worker is a grandchild that ignores SIGTERM. It must be gone when the lock becomes free.
-func TestLockCommandEndsProcessGroup(t *testing.T) {
+func TestLockCommandEndsAStubbornWorker(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"SIGTERM", "SIGKILL", "SIGSTOP", "force-release", "no quorum"} {
 		t.Run(fault, func(t *testing.T) {
@@ -108,7 +109,7 @@ func TestLockCommandEndsProcessGroup(t *testing.T) {
 			switch fault {
 			case "SIGTERM":
 				b.Process.Signal(syscall.SIGTERM)
-				code, text = 143, ""
+				code, text = -1, ""
 				free()
 			case "SIGKILL":
 				b.Process.Kill()
@@ -171,10 +172,35 @@ func TestLockCommandForwardsSignalsOnce(t *testing.T) {
 	}
 }
 
-// Each dialogue alternates between keys typed into an interactive shell and the expected output.
+// converse types into an interactive shell, which has its own session. It waits for each expected output, and then for the prompt.
+func converse(t *testing.T, env, dialogue []string) {
+	t.Helper()
+	shell := exec.Command("bash", "--norc", "--noediting", "-i")
+	shell.Dir = t.TempDir()
+	shell.Env = append(slices.Clone(env), "HISTFILE=", "LC_ALL=C",
+		"READS=echo ready; read a; echo first=$a; read b; echo second=$b",
+		"TRAPS=n=0; trap 'n=$((n+1))' INT TERM; sleep 0.3; echo ready; while [ $n = 0 ]; do sleep 0.05; done; sleep 0.5; echo signals=$n")
+	terminal := must(pty.Start(shell))
+	defer func() { terminal.Close(); shell.Process.Kill(); shell.Wait() }()
+	var screen output
+	go io.Copy(&screen, terminal)
+	for i := 0; i < len(dialogue); i += 2 {
+		must(terminal.WriteString(dialogue[i]))
+		screen.await(t, dialogue[i+1])
+	}
+	must(terminal.WriteString("echo prompt=$((1+1))\n"))
+	screen.await(t, "prompt=2")
+}
+
 func TestLockCommandInTerminal(t *testing.T) {
 	t.Parallel()
-	p := harness.NewProcess(t)
+	lk := latchkey(t, harness.NewProcess(t))
+	testDialogues(t, append(lk.Env, "LK="+lk.Path))
+}
+
+// testDialogues tests $LK in a terminal. Each dialogue alternates between typed keys and the expected output.
+func testDialogues(t *testing.T, env []string) {
+	t.Helper()
 	const (
 		reads = `$LK lock $$ -- sh -c "$READS"`
 		traps = `$LK lock $$ -- sh -c "$TRAPS"`
@@ -193,19 +219,7 @@ func TestLockCommandInTerminal(t *testing.T) {
 		"not executable":     {"$LK lock $$ -- /dev/null\n", "permission denied"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			lk, shell := latchkey(t, p), exec.Command("bash", "--norc", "--noediting", "-i")
-			shell.Env = append(lk.Env, "LK="+lk.Path, "HISTFILE=", "LC_ALL=C",
-				"READS=echo ready; read a; echo first=$a; read b; echo second=$b",
-				"TRAPS=n=0; trap 'n=$((n+1))' INT TERM; echo ready; while [ $n = 0 ]; do sleep 0.05; done; sleep 0.5; echo signals=$n")
-			terminal := must(pty.Start(shell))
-			defer func() { terminal.Close(); shell.Process.Kill(); shell.Wait() }()
-			var screen output
-			go io.Copy(&screen, terminal)
-			dialogue = append(dialogue, "echo prompt=$((1+1))\n", "prompt=2")
-			for i := 0; i < len(dialogue); i += 2 {
-				must(terminal.WriteString(dialogue[i]))
-				screen.await(t, dialogue[i+1])
-			}
+			converse(t, env, dialogue)
 		})
 	}
 }

@@ -3,8 +3,10 @@
 package clients
 
 import (
+	"bytes"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -62,12 +64,16 @@ func TestLockCommandReplacesItsWatchdog(t *testing.T) {
 
 func TestWatchdogSkipsTheServersInitialization(t *testing.T) {
 	t.Parallel()
-	cmd := latchkey(t, harness.Serve(t).Process)
-	cmd.Args = []string{cmd.Path, "lock-watchdog"}
-	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
-	cmd.Stdin = strings.NewReader(string(make([]byte, 16))) // the order that dismisses it
-	trace := string(must(cmd.CombinedOutput()))
-	if !strings.Contains(trace, "init os ") || strings.Contains(trace, "init net ") || strings.Contains(trace, "init regexp") {
-		t.Errorf("the watchdog has initialized other packages than the lowest:\n%s", trace)
+	for args, orders := range map[string][]byte{
+		"lock-watchdog":   make([]byte, 16), // the order that dismisses it
+		"lock-watchdog 0": nil,
+	} {
+		cmd := exec.Command(must(harness.Server()), strings.Fields(args)...)
+		cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
+		cmd.Stdin = bytes.NewReader(orders)
+		trace := string(must(cmd.CombinedOutput()))
+		if !strings.Contains(trace, "init os ") || strings.Contains(trace, "init net ") || strings.Contains(trace, "init regexp") {
+			t.Errorf("%s has initialized other packages than the lowest:\n%s", args, trace)
+		}
 	}
 }

@@ -3,8 +3,10 @@ package job
 import (
 	"context"
 	"errors"
+	"os"
 	"os/exec"
 	"runtime"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -12,22 +14,28 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Job is a program with its descendants.
-type Job struct {
+// objectJob is a job that consists of a job object.
+type objectJob struct {
+	Options
+
 	// object stays open until the calling process exits.
 	object windows.Handle
-	done   chan int
+	killed atomic.Bool
+	done   chan Result
 }
 
 // New prepares a job, which the caller must close.
-func New() *Job { return &Job{done: make(chan int, 1)} }
+func New(o Options) Job { return &objectJob{Options: o, done: make(chan Result, 1)} }
+
+// Die does nothing, because a Windows process cannot die from a signal.
+func Die(syscall.Signal) {}
 
 // Close does nothing, because Windows needs no watchdog.
-func (*Job) Close() {}
+func (*objectJob) Close() {}
 
 // Start runs cmd as the job, and kills the job when left reports that no time remains. The console
 // delivers Ctrl-C to the job directly.
-func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
+func (j *objectJob) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -35,12 +43,7 @@ func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duratio
 	if err != nil {
 		return err
 	}
-	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
-	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE
-	var pin runtime.Pinner // the system call takes the address as an integer
-	pin.Pin(&limits)
-	defer pin.Unpin()
-	_, err = windows.SetInformationJobObject(object, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
+	err = setLimits(object, windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE)
 	if err == nil {
 		// The program starts suspended, so that it cannot create a process outside the job.
 		cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED}
@@ -59,15 +62,38 @@ func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duratio
 	}
 	j.object = object
 	go func() {
-		for ; j.active(); time.Sleep(pollInterval) {
+		for ; j.active() && !j.leaveDaemon(cmd.Process); time.Sleep(pollInterval) {
 			if left() <= 0 {
 				j.Kill()
 			}
 		}
 		_ = cmd.Wait() // ProcessState has the status
-		j.done <- cmd.ProcessState.ExitCode()
+		j.done <- Result{Code: cmd.ProcessState.ExitCode()}
 	}()
 	return nil
+}
+
+func setLimits(object windows.Handle, flags uint32) error {
+	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+	limits.BasicLimitInformation.LimitFlags = flags
+	var pin runtime.Pinner // the system call takes the address as an integer
+	pin.Pin(&limits)
+	defer pin.Unpin()
+	_, err := windows.SetInformationJobObject(object, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
+	return err
+}
+
+// leaveDaemon lets the remaining processes outlive the caller if the program has exited, and reports whether it did.
+func (j *objectJob) leaveDaemon(program *os.Process) bool {
+	if !j.Daemon || j.killed.Load() {
+		return false
+	}
+	exited := false
+	_ = program.WithHandle(func(h uintptr) { // the handle is valid until Wait
+		event, err := windows.WaitForSingleObject(windows.Handle(h), 0)
+		exited = err == nil && event == windows.WAIT_OBJECT_0
+	})
+	return exited && setLimits(j.object, 0) == nil
 }
 
 // resume starts the only thread of a suspended process.
@@ -93,7 +119,7 @@ func resume(pid uint32) error {
 }
 
 // active reports whether any process of the job is running.
-func (j *Job) active() bool {
+func (j *objectJob) active() bool {
 	var info struct { // JOBOBJECT_BASIC_ACCOUNTING_INFORMATION
 		_               [4]int64
 		_, _, active, _ uint32
@@ -105,11 +131,14 @@ func (j *Job) active() bool {
 	return err == nil && info.active > 0
 }
 
-// Done delivers the program's exit status after every process of the job has exited.
-func (j *Job) Done() <-chan int { return j.done }
+// Done implements Job.
+func (j *objectJob) Done() <-chan Result { return j.done }
 
 // Terminate kills the job, because Windows has no equivalent of SIGTERM.
-func (j *Job) Terminate() { j.Kill() }
+func (j *objectJob) Terminate() { j.Kill() }
 
 // Kill kills every process of the job.
-func (j *Job) Kill() { _ = windows.TerminateJobObject(j.object, 1) }
+func (j *objectJob) Kill() {
+	j.killed.Store(true)
+	_ = windows.TerminateJobObject(j.object, 1)
+}

@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// self is the running binary.
+const self = "/proc/self/exe"
+
 // adopt ties the program to the calling process. The program dies with the caller even if the watchdog
 // is killed too. Its orphans become the caller's children, because a container's init may never reap them.
 func adopt(attr *syscall.SysProcAttr) {
@@ -17,7 +20,6 @@ func adopt(attr *syscall.SysProcAttr) {
 
 // executable returns a path to the running binary that survives an upgrade of the file.
 func executable() (string, error) {
-	const self = "/proc/self/exe"
 	if _, err := os.Stat(self); err != nil {
 		return exec.LookPath(os.Args[0])
 	}

@@ -19,36 +19,39 @@ import (
 	"github.com/latchkey-db/latchkey/cmd/command/job/watchdog"
 )
 
-// Job is a program with its descendants.
-type Job struct {
+// groupJob is a job that consists of a process group.
+type groupJob struct {
+	Options
+
 	// group is the ID of the program's process and of its process group.
 	group    int
 	left     func() time.Duration
 	watchdog *watchdogProcess
 	terminal *terminal
-	// exited and code describe the program itself.
+	// exited and result describe the program itself.
 	exited bool
-	code   int
+	result Result
+	// stopping is set once the job has been told to stop.
+	stopping atomic.Bool
 	// empty is set when the group is gone and its ID may be reused.
 	empty atomic.Bool
-	done  chan int
+	done  chan Result
 }
 
-// New prepares a job, which the caller must close. It starts the watchdog, so that Start need not wait for that.
-func New() *Job {
+func newGroup(o Options) *groupJob {
 	w, _ := startWatchdog() // Start tries again, and reports the error
-	return &Job{watchdog: w, done: make(chan int, 1)}
+	return &groupJob{Options: o, watchdog: w, done: make(chan Result, 1)}
 }
 
-// Close waits for the watchdog to exit. If the job has started, Done must have delivered its status.
-func (j *Job) Close() {
+// Close implements Job.
+func (j *groupJob) Close() {
 	if j.watchdog != nil {
 		j.watchdog.close()
 	}
 }
 
 // awaitWatchdog replaces a watchdog that has failed since New, which can be long ago.
-func (j *Job) awaitWatchdog() (err error) {
+func (j *groupJob) awaitWatchdog() (err error) {
 	if j.watchdog != nil && j.watchdog.awaitReady() == nil {
 		return nil
 	}
@@ -59,10 +62,8 @@ func (j *Job) awaitWatchdog() (err error) {
 	return j.watchdog.awaitReady()
 }
 
-// Start runs cmd as the job, and may be called once. The streams of cmd must be files or nil. The job calls left
-// periodically for the time that it may still run, and is killed after that time even if the calling process is stopped.
-// If ctx has ended, the program is not started; afterwards ctx has no effect.
-func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
+// Start implements Job.
+func (j *groupJob) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duration) error {
 	if err := j.awaitWatchdog(); err != nil {
 		return fmt.Errorf("start the watchdog process: %w", err)
 	}
@@ -89,7 +90,7 @@ func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duratio
 		j.watchdog.dismiss()
 		j.terminal.close()
 		signal.Stop(signals)
-		j.done <- j.code
+		j.done <- j.result
 		if err != nil {
 			started <- err
 		}
@@ -97,17 +98,24 @@ func (j *Job) Start(ctx context.Context, cmd *exec.Cmd, left func() time.Duratio
 	return <-started
 }
 
-func (j *Job) start(ctx context.Context, cmd *exec.Cmd) error {
+func (j *groupJob) start(ctx context.Context, cmd *exec.Cmd) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if j.left() <= 0 {
-		return errors.New("the deadline passed before the command started")
+		return errLate
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	adopt(cmd.SysProcAttr)
 	j.terminal.prepare(cmd.SysProcAttr)
 	err := cmd.Start()
+	if errors.Is(err, unix.ENOEXEC) {
+		cmd = &exec.Cmd{
+			Path: watchdog.Shell, Args: watchdog.ScriptArgs(cmd.Path, cmd.Args), Env: cmd.Env,
+			Stdin: cmd.Stdin, Stdout: cmd.Stdout, Stderr: cmd.Stderr, SysProcAttr: cmd.SysProcAttr,
+		}
+		err = cmd.Start()
+	}
 	// Ignoring SIGTTOU lets this process take the terminal back. The program must not inherit that.
 	signal.Ignore(unix.SIGTTOU)
 	if err != nil {
@@ -118,31 +126,33 @@ func (j *Job) start(ctx context.Context, cmd *exec.Cmd) error {
 	return nil
 }
 
-// Done delivers the program's exit status after every process of the job has exited. If a signal killed
-// the program, the status is 128 plus the signal's number.
-func (j *Job) Done() <-chan int { return j.done }
+// Done implements Job.
+func (j *groupJob) Done() <-chan Result { return j.done }
 
-// Terminate asks every process of the job to exit.
-func (j *Job) Terminate() { j.relay(unix.SIGTERM) }
+// Terminate implements Job.
+func (j *groupJob) Terminate() { j.relay(unix.SIGTERM) }
 
-// Kill kills every process of the job.
-func (j *Job) Kill() { j.signal(unix.SIGKILL) }
+// Kill implements Job.
+func (j *groupJob) Kill() { j.signal(unix.SIGKILL) }
 
-func (j *Job) signal(s syscall.Signal) {
+func (j *groupJob) signal(s syscall.Signal) {
+	if s == unix.SIGKILL || s == unix.SIGTERM || s == unix.SIGINT {
+		j.stopping.Store(true)
+	}
 	if !j.empty.Load() {
 		_ = unix.Kill(-j.group, s) // the group may have just exited
 	}
 }
 
-func (j *Job) relay(s syscall.Signal) {
+func (j *groupJob) relay(s syscall.Signal) {
 	j.signal(s)
-	if s == unix.SIGTERM || s == unix.SIGINT || s == unix.SIGHUP || s == unix.SIGQUIT {
+	if watchdog.Ends(s) {
 		j.resume() // a stopped process cannot handle the signal
 	}
 }
 
 // resume continues a stopped job, unless its time is up.
-func (j *Job) resume() {
+func (j *groupJob) resume() {
 	if j.left() <= 0 {
 		j.Kill()
 		return
@@ -150,11 +160,19 @@ func (j *Job) resume() {
 	j.signal(unix.SIGCONT)
 }
 
-// supervise returns when the process group is empty.
-func (j *Job) supervise(signals <-chan os.Signal) {
+// ended reports whether the process group is empty, or has only a daemon left.
+func (j *groupJob) ended() bool {
+	if j.exited && j.Daemon && j.result.Signal == 0 && !j.stopping.Load() {
+		return true
+	}
+	return j.exited && errors.Is(unix.Kill(-j.group, 0), unix.ESRCH)
+}
+
+// supervise returns when the job has ended.
+func (j *groupJob) supervise(signals <-chan os.Signal) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	for !j.exited || !errors.Is(unix.Kill(-j.group, 0), unix.ESRCH) {
+	for !j.ended() {
 		select {
 		case <-tick.C:
 			j.watchdog.arm(j.group, j.left)
@@ -178,7 +196,7 @@ func (j *Job) supervise(signals <-chan os.Signal) {
 }
 
 // reap collects the state changes of all children, including adopted ones.
-func (j *Job) reap() {
+func (j *groupJob) reap() {
 	for {
 		var status unix.WaitStatus
 		pid, _ := unix.Wait4(-1, &status, unix.WNOHANG|unix.WUNTRACED, nil) // the next tick retries
@@ -191,10 +209,8 @@ func (j *Job) reap() {
 				j.resume()
 			}
 		case pid != j.group:
-		case status.Signaled():
-			j.exited, j.code = true, 128+int(status.Signal())
-		case status.Exited():
-			j.exited, j.code = true, status.ExitStatus()
+		case status.Signaled() || status.Exited():
+			j.exited, j.result = true, resultOf(syscall.WaitStatus(status))
 		}
 	}
 }

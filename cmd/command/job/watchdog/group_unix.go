@@ -11,13 +11,6 @@ import (
 	"time"
 )
 
-// Relayed are the signals that a job's owner passes on to the job. The watchdog ignores them, because a service
-// manager signals every process of a service.
-var Relayed = []os.Signal{
-	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM,
-	syscall.SIGWINCH, syscall.SIGTSTP,
-}
-
 // Order tells the watchdog to kill a process group at a deadline. The zero order dismisses it.
 type Order struct {
 	Group int64
@@ -38,15 +31,15 @@ func init() {
 	if len(os.Args) != 2 || os.Args[1] != Command {
 		return
 	}
-	if err := run(os.Stdin, os.Stdout); err != nil {
+	if err := guardGroup(os.Stdin, os.Stdout); err != nil {
 		os.Exit(1) // the owner is gone, so nobody reads a message
 	}
 	os.Exit(0)
 }
 
-// run writes one byte to ready, and then follows orders. It kills the job when its deadline passes, or when in is
+// guardGroup writes one byte to ready, and then follows orders. It kills the job when its deadline passes, or when in is
 // closed because the job's owner has died.
-func run(in io.Reader, ready io.Writer) error {
+func guardGroup(in io.Reader, ready io.Writer) error {
 	signal.Ignore(Relayed...)
 	if _, err := ready.Write([]byte{'\n'}); err != nil {
 		return err
