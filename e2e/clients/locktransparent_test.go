@@ -50,9 +50,8 @@ func family(root int) []proc.Process {
 // service prints each signal that it handles, and on SIGUSR2 whether its subprocess has survived.
 const service = `exec 2>/dev/null
 for s in HUP INT QUIT TERM USR1 ALRM; do trap "echo $s" $s; done
-setsid=$1; $setsid sleep 90 & subprocess=$!
 trap 'kill -9 $subprocess; wait $subprocess; echo subprocess=$?; exit 5' USR2
-echo ready
+setsid=$1; $setsid sh -c 'echo ready; exec sleep 90' & subprocess=$!
 while :; do sleep 0.05 & wait $!; done`
 
 // signalService returns steps that send signals to the service, and wait until it has handled each.

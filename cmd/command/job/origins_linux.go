@@ -20,6 +20,8 @@ type origins struct {
 	// ping asks the witness for a reply, which follows its reports of all earlier signals. It is nil without a witness.
 	ping           func()
 	pings, replies int
+	// beforeStart has the signals that the watchdog has reported before the command's start.
+	beforeStart []syscall.Signal
 	// open has the undecided signals, the oldest first.
 	open []*sighting
 }
@@ -29,6 +31,8 @@ type sighting struct {
 	signal                   syscall.Signal
 	since                    time.Time
 	owner, witness, watchdog bool
+	// early is set if the witness's report has preceded its first reply.
+	early bool
 	// ping is the number of the ping that ends the sighting, or 0 before that is sent.
 	ping int
 }
@@ -41,8 +45,8 @@ type decision struct {
 	unwitnessed bool
 }
 
-// watch begins to use a witness, after the command has started. The reports before the witness's first reply do not
-// count, because such a signal can have preceded the command.
+// watch begins to use a witness, after the command has started. A signal that the witness reports before its first reply
+// can have preceded the command. The watchdog has then received it too, because it was still in the process group.
 func (o *origins) watch(ping func()) {
 	o.ping, o.pings = ping, 1
 	ping()
@@ -71,8 +75,9 @@ func (o *origins) fromWitness(s syscall.Signal, alive bool, now time.Time) {
 		o.ping = nil
 	case s == 0:
 		o.replies++
-	case o.replies > 0:
-		o.expect(s, now).witness = true
+	default:
+		v := o.expect(s, now)
+		v.witness, v.early = true, v.early || o.replies == 0
 	}
 }
 
@@ -102,6 +107,7 @@ func (o *origins) decide(now time.Time) (decisions []decision) {
 		switch {
 		case !v.owner:
 			continue
+		case v.early && (v.watchdog || slices.Contains(o.beforeStart, v.signal)): // a duplicate is better than a loss
 		case v.witness && v.watchdog:
 			d.order = watchdog.RelayToNone
 		case v.witness:

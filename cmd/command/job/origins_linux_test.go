@@ -25,6 +25,8 @@ func TestOrigins(t *testing.T) {
 		"two signals":               {"reply owner witness 100ms owner 100ms reply", []watchdog.Kind{outside, all}},
 		"only the helpers":          {"reply witness watchdog 100ms owner 100ms reply", []watchdog.Kind{all}},
 		"before the command":        {"owner witness watchdog reply 100ms reply", []watchdog.Kind{all}},
+		"long before the command":   {"waiting owner witness reply 100ms", []watchdog.Kind{all}},
+		"just after the start":      {"owner witness reply 100ms", []watchdog.Kind{outside}},
 		"a slow witness":            {"reply owner 100ms 900ms witness", []watchdog.Kind{outside}},
 		"a slow owner":              {"reply owner 5s 1ms witness", []watchdog.Kind{outside}},
 		"an undecided signal":       {"reply owner 100ms 999ms", nil},
@@ -43,6 +45,8 @@ func TestOrigins(t *testing.T) {
 				o.fromOwner(syscall.SIGTERM, now)
 			case "watchdog":
 				o.fromWatchdog(syscall.SIGTERM, now)
+			case "waiting":
+				o.beforeStart = append(o.beforeStart, syscall.SIGTERM)
 			case "witness":
 				o.fromWitness(syscall.SIGTERM, true, now)
 			case "reply", "exit":

@@ -140,6 +140,8 @@ func (j *tree) awaitStart(path string) error {
 			switch {
 			case !ok:
 				return nil // supervise kills whatever has started
+			case m.Kind == watchdog.Received:
+				j.origins.beforeStart = append(j.origins.beforeStart, m.Signal())
 			case m.Kind == watchdog.Started:
 				j.command = int(m.Value)
 				return nil
