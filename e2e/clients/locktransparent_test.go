@@ -163,7 +163,7 @@ var scenarios = map[string]scenario{
 		`mkfifo in; $W sh -c "$READS" <>in` + "\n", "ready", "\x1a", "Stopped", "bg; printf 'a\\nb\\n' >in; wait\n", "second=b",
 	}},
 	"Ctrl-Z and kill": {dialogue: []string{
-		`set -b; $W sh -c "$READS"` + "\n", "ready", "\x1a", "Stopped", "kill %1\n", "Terminated",
+		`$W sh -c 'trap "echo got=$((1+1)); exit" TERM; sh -c "$READS"'` + "\n", "ready", "\x1a", "Stopped", "kill %1\n", "got=2",
 	}},
 	"a command that stops itself": {noFork: true, dialogue: []string{
 		`$W sh -c 'kill -TSTP $$; echo resumed=$((1+1))'` + "\n", "Stopped", "fg\n", "resumed=2",
