@@ -21,18 +21,16 @@ func (e *signalError) Unwrap() error { return e.error }
 // Main runs a subcommand as the process's only task, and returns its exit code. SIGINT and SIGTERM cancel the
 // subcommand. If a signal has ended the lock command or its program, the process dies from that signal.
 func Main(args []string, s Streams) int {
-	ctx, stop := cancelOnSignal(args)
+	if moved, _ := hoist(args); moved[0] != "lock" {
+		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+		defer stop()
+		return Run(ctx, args, s)
+	}
+	ctx, stop := job.Interruptible(context.Background())
 	defer stop()
 	err := dispatch(ctx, args, s)
 	if fatal, ok := errors.AsType[*signalError](err); ok {
 		job.Die(fatal.signal)
 	}
 	return exitCode(err)
-}
-
-func cancelOnSignal(args []string) (_ context.Context, stop func()) {
-	if moved, _ := hoist(args); moved[0] == "lock" {
-		return job.Interruptible(context.Background())
-	}
-	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// worker prints its process ID, and runs while the file "working" exists. It needs a while to handle SIGTERM.
-const worker = `#!/bin/sh
+// workerScript prints its process ID, and runs while the file "working" exists. It needs a while to handle SIGTERM.
+const workerScript = `#!/bin/sh
 exec 2>/dev/null
 trap 'trap "" TERM; echo terminated; sleep 0.5; exit' TERM
 echo worker=$$
@@ -41,7 +41,7 @@ func startEscapee(t *testing.T, flags, last string) *escapee {
 	if os.Getuid() == 0 { // otherwise su asks for a password
 		starts = append(starts, "su -s /bin/sh -c 'sh work'")
 	}
-	must(0, os.WriteFile(filepath.Join(e.dir, "work"), []byte(worker), 0o600))
+	must(0, os.WriteFile(filepath.Join(e.dir, "work"), []byte(workerScript), 0o600))
 	lk := latchkey(t, e.server.Process)
 	env := append(lk.Env, "LK="+lk.Path, "JOB=echo token=$LATCHKEY_FENCING_TOKEN; "+strings.Join(starts, " & ")+" & "+last)
 	e.background = inSession(t, e.dir, env, `exec $LK lock L --ttl 4s `+flags+` -- sh -c "$JOB"`)
