@@ -3,11 +3,14 @@ package client
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 	"unicode/utf8"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -47,7 +50,6 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
 		slots: make(map[string]*slot),
 	}
-	s.stopTime = hedge.Reserve(ctx, s.ttl)
 	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
 	s.notice = held{Context: s.life.Context, life: s.life}.child()
 	s.acquiring = s.notice.child()
@@ -79,8 +81,10 @@ func (c *Client) grantInOneCluster(ctx context.Context, ttl time.Duration, name 
 	for {
 		r := &request{c: c}
 		lease, err := hedge.Do(ctx, &c.conns.pacer, func(ctx context.Context) (lease granted, err error) {
+			attempt := &opening{request: r}
 			lease.sent = c.clock()
-			lease.LeaseGrantResponse, err = c.grant(context.WithValue(ctx, openedInKey{}, &lease.cluster), r, int64((ttl-1)/time.Second)+1, name)
+			lease.LeaseGrantResponse, err = c.grant(ctx, attempt, int64((ttl-1)/time.Second)+1, name)
+			lease.cluster = clusterOf(attempt.header)
 			if err == nil && !lease.usable(c.clock()) {
 				err = context.DeadlineExceeded
 			}
@@ -99,10 +103,26 @@ func (c *Client) grantInOneCluster(ctx context.Context, ttl time.Duration, name 
 	}
 }
 
+// opening is the connection for one attempt to open a session.
+type opening struct {
+	*request
+
+	// header is that of the last response.
+	header metadata.MD
+}
+
+// anyCluster is the option of a call that need not go to the trusted cluster, and whose response names its cluster.
+type anyCluster struct{ grpc.EmptyCallOption }
+
+// Invoke sends the attempt.
+func (o *opening) Invoke(ctx context.Context, method string, req, resp any, opts ...grpc.CallOption) error {
+	return o.request.Invoke(ctx, method, req, resp, append(slices.Clip(opts), anyCluster{}, grpc.Header(&o.header))...)
+}
+
 // grant grants a lease with a TTL in seconds, on the shard of the named lock if possible.
-func (c *Client) grant(ctx context.Context, r *request, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
+func (c *Client) grant(ctx context.Context, conn *opening, ttl int64, name string) (*clientv3.LeaseGrantResponse, error) {
 	if name != "" && utf8.ValidString(name) && !c.plain.Load() && c.keysAreLiteral() {
-		resp, err := latchkeyv1.NewLocksClient(r).OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
+		resp, err := latchkeyv1.NewLocksClient(conn).OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
 		if err == nil {
 			return &clientv3.LeaseGrantResponse{ID: clientv3.LeaseID(resp.SessionId), TTL: resp.TtlMs / 1000}, nil
 		}
@@ -111,5 +131,5 @@ func (c *Client) grant(ctx context.Context, r *request, ttl int64, name string) 
 		}
 		c.markPlain()
 	}
-	return r.leases().Grant(ctx, ttl)
+	return c.leases(conn).Grant(ctx, ttl)
 }

@@ -47,7 +47,7 @@ func (sl *slot) doubtLocked() {
 // Other keys may belong to another user of the lease.
 func (s *Session) audit() {
 	for sleep(s.life, min(s.ttl, s.c.auditInterval)) == nil {
-		leases := (&request{c: s.c}).leases()
+		leases := s.c.leases(&request{c: s.c})
 		resp, err := hedge.Do(s.life, &s.c.conns.pacer, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 			return leases.TimeToLive(ctx, s.id, clientv3.WithAttachedKeys())
 		})

@@ -20,8 +20,8 @@ type Session struct {
 	c   *Client
 	id  clientv3.LeaseID
 	ttl time.Duration
-	// stopTime is the end of the lease that the holder needs for stopping its work. A renewal should succeed before it.
-	stopTime time.Duration
+	// stopTime is the argument of SetStopTime, in nanoseconds.
+	stopTime atomic.Int64
 	// single is set before the first acquire if the session ends with its only grant.
 	single bool
 	// life ends before the lease can have ended.
@@ -75,13 +75,17 @@ func (s *Session) TTL() time.Duration { return s.ttl }
 // Left returns how long the lease is guaranteed to last without another renewal.
 func (s *Session) Left() time.Duration { return s.life.left() }
 
+// SetStopTime declares that the program stops its work once Left has fallen to d. The renewals then treat that moment as
+// their deadline, and leave a failing connection sooner.
+func (s *Session) SetStopTime(d time.Duration) { s.stopTime.Store(int64(max(d, 0))) }
+
 // Context returns a context that is cancelled when the session or its client is closed, or before its lease can
 // expire. context.Cause returns the reason.
 func (s *Session) Context() context.Context { return &s.notice }
 
 // revoke returns nil when the lease no longer exists.
 func (s *Session) revoke(ctx context.Context) error {
-	leases := (&request{c: s.c}).leases()
+	leases := s.c.leases(&request{c: s.c})
 	_, err := hedge.Do(ctx, &s.c.conns.pacer, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
 		resp, err := leases.Revoke(ctx, s.id)
 		return resp, s.c.conns.retryForeign(err)

@@ -13,6 +13,10 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/clusterid"
 )
 
+// TrustCluster declares that the program has asked the endpoints itself, and that all have named the cluster with this ID.
+// The client then skips its own check before the first session of that cluster. It still uses no other cluster.
+func (c *Client) TrustCluster(id uint64) { c.conns.cluster.Surveyed(clusterid.Format(id)) }
+
 // etcdNetwork surveys the endpoints of the program's own etcd client, whose dialer chooses their addresses.
 type etcdNetwork struct {
 	*clientv3.Client

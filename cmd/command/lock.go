@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -249,11 +250,13 @@ func hold(ctx context.Context, grant *client.Grant, until <-chan time.Time) erro
 func (f *lockFlags) openSession(ctx context.Context, c *client.Client) (*client.Session, error) {
 	ctx, cancel := f.bounded(ctx)
 	defer cancel()
-	session, err := c.OpenFor(hedge.WithReserve(f.withSurvey(ctx), graceParts), f.ttl, f.name)
-	if err != nil && context.Cause(ctx) != nil {
-		err = context.Cause(ctx)
+	c.TrustCluster(f.surveyed.Load())
+	session, err := c.OpenFor(ctx, f.ttl, f.name)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
 	}
-	return session, err
+	session.SetStopTime(session.TTL() / graceParts)
+	return session, nil
 }
 
 func (f *lockFlags) acquire(ctx context.Context, c *client.Client, session *client.Session) (*client.Grant, error) {

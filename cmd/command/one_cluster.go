@@ -12,8 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/internal/client/addresses"
-	"github.com/latchkey-db/latchkey/internal/client/onecluster"
-	"github.com/latchkey-db/latchkey/internal/format/clusterid"
 )
 
 // stragglerTime is how long a command waits for the other endpoints' cluster IDs after it has the first one.
@@ -46,11 +44,6 @@ func (c *connection) requireOneCluster(ctx context.Context) error {
 		failure.items = append(failure.items, fmt.Sprintf("cluster %x: %s", id, strings.Join(members[id], ",")))
 	}
 	return failure
-}
-
-// withSurvey returns a context in which the lock client does not repeat the survey of requireOneCluster.
-func (c *connection) withSurvey(ctx context.Context) context.Context {
-	return onecluster.Surveyed(ctx, clusterid.Format(c.surveyed.Load()))
 }
 
 // surveyResponse is the cluster of an address. order is the position of its endpoint.

@@ -18,7 +18,7 @@ func confined(t *testing.T, p *harness.Process, namespaces, prepare string) []st
 	lk, script := latchkey(t, p), filepath.Join(t.TempDir(), "latchkey")
 	unshare := "unshare --map-root-user --mount " + namespaces + " bash -c '" + prepare
 	if out, err := exec.Command("sh", "-c", unshare+"'").CombinedOutput(); err != nil {
-		t.Skipf("cannot create the namespaces: %v: %s", err, out)
+		t.Fatalf("cannot create the namespaces: %v: %s", err, out)
 	}
 	nested := `[ "$CONFINED" ] && exec ` + lk.Path + ` "$@"; export CONFINED=1; `
 	must(0, os.WriteFile(script, []byte(nested+"exec "+unshare+` && exec "$0" "$@"' `+lk.Path+` "$@"`), 0o600))

@@ -34,6 +34,8 @@ type Check struct {
 	records records
 	// trusted is the last cluster that was the only one in the records, or "".
 	trusted string
+	// surveyed is the argument of Surveyed, or "".
+	surveyed string
 	// running is the survey in flight, or nil.
 	running *survey
 	// checked is set once a caller has had a result.
@@ -54,17 +56,17 @@ func New(alive context.Context, network Network) *Check {
 	}
 }
 
-type surveyedKey struct{}
-
-// Surveyed returns a context for Admit whose caller has asked the endpoints itself, and has found only the given cluster.
-func Surveyed(ctx context.Context, id string) context.Context {
-	return context.WithValue(ctx, surveyedKey{}, id)
+// Surveyed records that the caller has asked the endpoints itself, and has found only the given cluster.
+func (c *Check) Surveyed(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.surveyed = id
 }
 
 // Admit returns nil if the client may use a new session, and a *ConflictError if its endpoints belong to several clusters.
 // The session's response has named the cluster id, which may be "", and took the given time.
 func (c *Check) Admit(ctx context.Context, id string, took time.Duration) error {
-	s := c.begin(ctx, id)
+	s := c.begin(id)
 	if s != nil {
 		select {
 		case <-s.done:
@@ -87,7 +89,7 @@ func (c *Check) Admit(ctx context.Context, id string, took time.Duration) error 
 }
 
 // begin records a session's cluster, and returns the survey that its caller must wait for, or nil.
-func (c *Check) begin(ctx context.Context, id string) *survey {
+func (c *Check) begin(id string) *survey {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known := c.records.conflicting()
@@ -97,7 +99,7 @@ func (c *Check) begin(ctx context.Context, id string) *survey {
 	switch conflict := c.records.conflicting(); {
 	case known && c.running == nil && time.Now().Before(c.nextForConflict):
 		return nil
-	case !conflict && id != "" && ctx.Value(surveyedKey{}) == id:
+	case !conflict && id != "" && id == c.surveyed:
 		return nil
 	case conflict, !c.checked, id != "" && id != c.trusted:
 		return c.startLocked(id)

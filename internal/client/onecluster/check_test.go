@@ -244,9 +244,8 @@ func TestSilentAddressIsAskedAgain(t *testing.T) {
 
 func TestCallersOwnSurveyIsNotRepeated(t *testing.T) {
 	run(t, func(f fixture) {
-		if err := f.Admit(Surveyed(f.Context(), "a"), "a", 0); err != nil {
-			f.Fatal(err)
-		}
+		f.Surveyed("a")
+		f.admit("a", nil, 0)
 		f.wantRequests(0)
 		f.set("1", refusing, "2", "b")
 		f.Observe(errRejected)

@@ -13,7 +13,7 @@ import (
 const silenceLimit = 10 * time.Minute
 
 // ErrConflict is matched by every *ConflictError.
-var ErrConflict = errors.New("client: the endpoints belong to different clusters, and each can grant the same lock")
+var ErrConflict = errors.New("onecluster: the endpoints belong to different clusters")
 
 // ConflictError lists the clusters of a client's endpoints.
 type ConflictError struct {
@@ -23,7 +23,8 @@ type ConflictError struct {
 
 // Error implements error.
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("%v; list only one cluster's nodes (%s)", ErrConflict, strings.Join(e.Clusters, "; "))
+	return fmt.Sprintf("the endpoints belong to different clusters, and each can grant the same lock; list only one cluster's nodes (%s)",
+		strings.Join(e.Clusters, "; "))
 }
 
 // Unwrap returns ErrConflict.

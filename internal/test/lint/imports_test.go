@@ -35,7 +35,7 @@ var layers = [][]group{
 	{{"mvcc", "mvcc"}, {"lease", "lease"}, {"auth", "auth"}, {"raft", "internal/raft"}},
 	{{"peer", "internal/peer"}, {"directory", "internal/datadir"}},
 	{{"format", "internal/format internal/deadlock"}, {"admission", "internal/admission"}, {"client", "client internal/client"}},
-	{{"protocol", "api/latchkey internal/format/queue internal/format/leaderhint"}, {"fence", "fence"}},
+	{{"protocol", "api/latchkey internal/format/queue internal/format/leaderhint internal/format/clusterid"}, {"fence", "fence"}},
 	{{"base", "internal/base"}},
 }
 
@@ -249,7 +249,7 @@ func TestImportTable(t *testing.T) {
 	independent := []string{"mvcc", "lease", "internal/raft"}
 	forbid(independent, independent)
 	// The set is closed under imports, so client and fence cannot reach the server indirectly either.
-	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "internal/format/queue", "internal/format/leaderhint", "internal/base"}
+	libraries := []string{"client", "fence", "internal/client", "api/latchkey", "internal/format/queue", "internal/format/leaderhint", "internal/format/clusterid", "internal/base"}
 	forbid(libraries, except(libraries...))
 	// Apart from test support, internal holds only what lies below the server's packages.
 	server := strings.Fields("cmd node api lock placement backup keyspace router shard system mvcc lease auth")
