@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
@@ -29,13 +28,14 @@ func typeScriptCommand(t *testing.T) []string {
 	return []string{"node", filepath.Join(dir, "test/programs/contract-worker.mjs")}
 }
 
-// eventLoopScenarios check a client whose renewals share a thread with the work, and whose work is stopped by a signal.
+// eventLoopScenarios check a client whose work can block its event loop and its thread pool, and is stopped by a signal.
 func eventLoopScenarios() []scenario {
 	return []scenario{
-		{"blocked_briefly", briefBlockKeepsLock},
-		{"blocked_check", func(e *env) { longBlockLosesLock(e, "block", "unblocked", "lost") }},
-		{"blocked_result", func(e *env) { longBlockLosesLock(e, "finish", "result", "expired") }},
-		{"blocked_leader", blockedLeaderCampaignsAgain},
+		{"blocked_holder", func(e *env) { blockKeepsHold(e, "lock", "acquired") }},
+		{"blocked_leader", func(e *env) { blockKeepsHold(e, "lead", "leading") }},
+		{"blocked_check", func(e *env) { lossDuringBlock(e, "block", "unblocked", "lost") }},
+		{"blocked_result", func(e *env) { lossDuringBlock(e, "finish", "result", "expired") }},
+		{"blocked_pool", busyPoolKeepsLock},
 		{"paused", pauseIsReported},
 		{"abort_block", func(e *env) { abortKeepsLock(e, "block") }},
 		{"abort_lead", func(e *env) { abortKeepsLock(e, "lead") }},
@@ -49,41 +49,46 @@ func (w *worker) wantText(kind, want string) {
 	}
 }
 
-func briefBlockKeepsLock(e *env) {
-	const ttl = 2 * shortTTL
+func blockKeepsHold(e *env, mode, event string) {
 	e.connect(3)
-	w, token := e.holder(ttl)
-	w.quiet(3 * time.Second) // a renewal is almost due
-	w.send(fmt.Sprint("block ", (ttl * 55 / 100).Milliseconds()))
+	w := e.spawn(mode, "worker", shortTTL)
+	w.send("start")
+	token := w.token(event)
+	w.send(fmt.Sprint("block ", (shortTTL + expiryLag).Milliseconds()))
 	w.wantText("unblocked", "held")
-	w.quiet(ttl / 2)
 	e.wantQueue(token)
-	w.send("finish 0")
-	w.wantText("result", "ok")
+	w.release()
+	e.wantQueue()
 }
 
-func longBlockLosesLock(e *env, command, kind, text string) {
+// lossDuringBlock has an outage that no message can report, because the event loop is blocked.
+func lossDuringBlock(e *env, command, kind, text string) {
 	e.connect(3)
 	w, _ := e.holder(shortTTL)
 	granted := e.rival()
+	e.setCut(true)
 	w.send(fmt.Sprint(command, " ", (shortTTL + expiryLag).Milliseconds()))
 	w.wantText(kind, text)
+	e.setCut(false)
 	w.expect("done", "lost")
 	_, rival := granted()
 	e.wantQueue(rival)
 }
 
-func blockedLeaderCampaignsAgain(e *env) {
-	e.connect(3)
-	w := e.spawn("lead", "worker", shortTTL)
-	w.send("start")
-	first := w.token("leading")
-	w.send(fmt.Sprint("block ", (shortTTL + expiryLag).Milliseconds()))
-	w.wantText("unblocked", "lost")
-	w.expect("stopped")
-	if second := w.token("leading"); second <= first {
-		e.Errorf("the second term has token %d, and the first had %d", second, first)
-	}
+// busyPoolKeepsLock makes a holder reconnect to a host name while no lookup can run.
+func busyPoolKeepsLock(e *env) {
+	fifo := filepath.Join(e.TempDir(), "fifo")
+	check(e.T, syscall.Mkfifo(fifo, 0o600))
+	e.lang.env = []string{"UV_THREADPOOL_SIZE=1"}
+	e.connect(1)
+	e.endpoints[0] = strings.Replace(e.endpoints[0], "127.0.0.1", "localhost", 1)
+	w, token := e.holder(shortTTL, "fifo="+fifo)
+	w.send("fill_pool")
+	w.expect("filled")
+	e.links[0].Reset()
+	w.quiet(shortTTL + expiryLag)
+	e.wantQueue(token)
+	w.release()
 }
 
 func pauseIsReported(e *env) {

@@ -1,34 +1,27 @@
-import { Cluster } from "./cluster.js";
-import { electionClaim } from "./election.js";
-import { describe, UnavailableError, warn } from "./errors.js";
+import { abortable } from "./abort.js";
+import { describe, RequestError, warn } from "./errors.js";
 import { Hold } from "./hold.js";
-import { lockClaim } from "./lock.js";
-import { Login } from "./login.js";
-import { checkClient, checkLead, checkLock, parseEndpoints } from "./options.js";
-import { Releases } from "./releases.js";
-import { isGone, needsLogin } from "./responses.js";
-import { later, now, sleepUntil } from "./time.js";
-import { Transport } from "./transport.js";
+import type { Wanted } from "./messages.js";
+import { holderName } from "./names.js";
+import { checkClient, checkLead, checkLock } from "./options.js";
+import { profileOf } from "./profile.js";
+import type { Profile } from "./thread.js";
 import type { ClientOptions, LeadOptions, LockOptions, Work } from "./types.js";
 
 const CAMPAIGN_PAUSE = 250;
+/** The pause grows to this length while the endpoints belong to different clusters. */
+const MAX_CAMPAIGN_PAUSE = 4000;
 /** The least time between two warnings about failed campaigns. */
 const WARNING_INTERVAL = 10_000;
 
 /** A client of one Latchkey cluster. Share it within a process. It connects on demand, and needs no closing. */
 export class Client {
-  readonly #transport: Transport;
-  readonly #releases: Releases;
-  readonly #passwordCanChange: boolean;
+  readonly #profile: Profile;
   #warnedAt = -Infinity;
 
   constructor(options: ClientOptions = {}) {
     checkClient(options);
-    const { user, password = "", credentials, requestTimeoutMs = 10_000 } = options;
-    const source = user === undefined ? credentials : () => ({ user, password });
-    this.#transport = new Transport(new Cluster(parseEndpoints(options), source && new Login(source)), requestTimeoutMs);
-    this.#releases = new Releases(this.#transport);
-    this.#passwordCanChange = credentials !== undefined;
+    this.#profile = profileOf(options);
   }
 
   /**
@@ -38,7 +31,9 @@ export class Client {
    */
   async withLock<T>(name: string, options: LockOptions, work: Work<T>): Promise<T> {
     checkLock(name, options, work);
-    return new Hold(this.#transport, this.#releases, lockClaim(name, options)).run(work, options.signal);
+    const { ttlMs, waitMs, shared, capacity, permits, metadata, holdAtLeastMs, signal } = options;
+    const wanted: Wanted = { kind: "lock", name, ttlMs, waitMs, shared, capacity, permits, metadata, holdAtLeastMs };
+    return await new Hold(this.#profile, wanted).run(work, signal);
   }
 
   /**
@@ -47,25 +42,31 @@ export class Client {
    */
   async lead<T>(name: string, options: LeadOptions, work: Work<T>): Promise<T> {
     checkLead(name, options, work);
-    const { signal } = options;
-    const claim = electionClaim(name, options);
-    for (;;) {
-      const term = new Hold(this.#transport, this.#releases, claim);
+    const { ttlMs, value = holderName(), signal } = options;
+    for (let pause = CAMPAIGN_PAUSE; ; ) {
+      const term = new Hold(this.#profile, { kind: "term", name, ttlMs, value });
       try {
         return await term.run(work, signal);
       } catch (error) {
-        if (signal?.aborted || !(term.started ? term.lost : this.#isTransient(error))) throw error;
-        if (now() >= this.#warnedAt + WARNING_INTERVAL) {
-          this.#warnedAt = now();
-          warn(`campaigning again: ${describe(error)}`);
-        }
+        if (signal?.aborted || !term.transient) throw error;
+        this.#warn(`campaigning again: ${describe(error)}`);
+        const backsOff = error instanceof RequestError && error.code === "wrong_cluster";
+        pause = backsOff ? Math.min(2 * pause, MAX_CAMPAIGN_PAUSE) : CAMPAIGN_PAUSE;
       }
-      await sleepUntil(now() + later(CAMPAIGN_PAUSE), signal);
+      await sleep(pause * (1 + 0.25 * Math.random()), signal);
     }
   }
 
-  #isTransient(error: unknown): boolean {
-    if (needsLogin(error)) return this.#passwordCanChange && this.#transport.cluster.login?.hasWorked === true;
-    return error instanceof UnavailableError || isGone(error);
+  #warn(message: string): void {
+    if (performance.now() < this.#warnedAt + WARNING_INTERVAL) return;
+    this.#warnedAt = performance.now();
+    warn(message);
   }
+}
+
+function sleep(delay: number, signal: AbortSignal | undefined): Promise<undefined> {
+  return abortable(signal, (resolve) => {
+    const timer = setTimeout(() => resolve(undefined), delay);
+    return () => clearTimeout(timer);
+  });
 }

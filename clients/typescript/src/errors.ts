@@ -41,7 +41,7 @@ export class UnavailableError extends LatchkeyError {
   override name = "UnavailableError";
 }
 
-/** The server rejected a request. The function has not run. */
+/** The server rejected a request, or the endpoints belong to different clusters (code `wrong_cluster`). The function has not run. */
 export class RequestError extends LatchkeyError {
   override name = "RequestError";
 
@@ -59,6 +59,17 @@ export class PermissionDeniedError extends RequestError {
   override name = "PermissionDeniedError";
 }
 
+/** The function has started, and has thrown an inner call's error that means "the function has not run". */
+export class NestedCallError extends LatchkeyError {
+  override name = "NestedCallError";
+  /** The inner call's error. */
+  declare readonly cause: NotAcquiredError | UnavailableError | RequestError;
+
+  constructor(message: string, cause: NestedCallError["cause"]) {
+    super(message, { cause });
+  }
+}
+
 /** `checkFence` rejected `token`, because `resource` has seen the higher token `newest`. */
 export class StaleTokenError extends LatchkeyError {
   override name = "StaleTokenError";
@@ -70,6 +81,20 @@ export class StaleTokenError extends LatchkeyError {
   ) {
     super(`stale fencing token: resource ${JSON.stringify(resource)} has seen token ${newest}, got ${token}`);
   }
+}
+
+export function meansNotRun(error: unknown): error is NestedCallError["cause"] {
+  return error instanceof NotAcquiredError || error instanceof UnavailableError || error instanceof RequestError;
+}
+
+/** Returns the error of a loss. `label` names the lock or election. */
+export function lockLost(label: string, reason: LossReason, why?: string): LockLostError {
+  const message = {
+    expired: `lost ${label}: its lease was not renewed in time`,
+    taken: `lost ${label}: it was force-released, or its lease was revoked`,
+    unconfirmed: `cannot confirm that ${label} was held to the end`,
+  }[reason];
+  return new LockLostError(why === undefined ? message : `${message}; ${why}`, reason);
 }
 
 /** Returns an error's message. Node reports the failures of a host's addresses in an AggregateError without one. */

@@ -1,7 +1,7 @@
 // Checks fencing tokens in PostgreSQL, on the table that the other clients use.
 
 import { StaleTokenError } from "./errors.js";
-import { asInt64, asObject } from "./responses.js";
+import { asInt64, asObject } from "./json.js";
 
 /** Creates the table of `checkFence`. */
 export const FENCE_MIGRATION = `CREATE TABLE IF NOT EXISTS latchkey_fence (

@@ -1,111 +1,137 @@
-import type { Acquired, Claim } from "./claim.js";
-import { LatchkeyError, LockLostError, NotAcquiredError, PermissionDeniedError, UnavailableError } from "./errors.js";
-import { Lease, openSession, type Session } from "./lease.js";
-import type { Releases } from "./releases.js";
-import { now, onAbort } from "./time.js";
-import type { Transport } from "./transport.js";
+import { onAbort } from "./abort.js";
+import { Clock } from "./clock.js";
+import { Deadline } from "./deadline.js";
+import { LatchkeyError, lockLost, LockLostError, meansNotRun, NestedCallError } from "./errors.js";
+import { asObject } from "./json.js";
+import { toError, toFailure, type Ended, type Failure, type Granted, type HoldEvent, type Outcome, type Wanted } from "./messages.js";
+import { labelOf } from "./names.js";
+import { Thread, type HoldListener, type Profile } from "./thread.js";
 import type { Work } from "./types.js";
 
-/** An acquire without a response for this long, plus twice the latency, is probably waiting for its lock. */
-const PROMPT_GRANT = 25;
-
-/** One wait for a claim, the work under it, and its release. */
-export class Hold {
-  /** Whether the function has been called. */
-  started = false;
-  /** Whether the claim may have been lost before the function ended. */
-  lost = false;
-  /** Ends the wait, or tells the function to stop. */
+/** The application's side of one hold. It runs the function, while the worker thread acquires, renews and releases. */
+export class Hold implements HoldListener {
+  /** Whether a candidate should campaign again after `run` has failed. */
+  transient = false;
+  readonly #label: string;
+  /** Tells the function to stop. */
   readonly #stop = new AbortController();
+  readonly #granted = Promise.withResolvers<Granted | undefined>();
+  readonly #ended = Promise.withResolvers<Pick<Ended, "failure" | "transient">>();
+  #state: "waiting" | "working" | "finished" = "waiting";
+  #outcome: Outcome = "skipped";
+  /** Invariant: it does not change after the function has ended. */
+  #loss: LatchkeyError | undefined;
 
   constructor(
-    private readonly transport: Transport,
-    private readonly releases: Releases,
-    private readonly claim: Claim,
-  ) {}
+    private readonly profile: Profile,
+    private readonly wanted: Wanted,
+  ) {
+    this.#label = labelOf(wanted.kind, wanted.name);
+  }
 
   async run<T>(work: Work<T>, signal: AbortSignal | undefined): Promise<T> {
     signal?.throwIfAborted();
-    const unlink = onAbort(signal, () => this.#stop.abort(signal?.reason));
-    let leaveGate: (() => void) | undefined;
-    try {
-      leaveGate = await this.#admit();
-      const { transport, claim } = this;
-      const session = await openSession(transport, claim.name, claim.ttlMs, this.#limit());
-      return await this.#runInSession(session, work, leaveGate);
-    } finally {
-      leaveGate?.();
-      unlink();
-    }
+    const thread = Thread.get(this.#label);
+    const hold = thread.acquire(this.profile, this.wanted, this);
+    const unlink = onAbort(signal, () => {
+      thread.send({ kind: "abort", hold });
+      this.#stop.abort(signal?.reason);
+    });
+    const granted = await this.#granted.promise;
+    const result = granted && (await this.#work(granted, work));
+    unlink();
+    if (granted) thread.send({ kind: "finish", hold, outcome: this.#outcome });
+    const { failure, transient } = await this.#ended.promise;
+    if (result) return this.#report(result, failure);
+
+    signal?.throwIfAborted();
+    this.transient = transient;
+    throw toError(failure ?? { type: "other", message: `cannot acquire ${this.#label}: the wait was canceled` });
   }
 
-  #limit() {
-    return this.transport.limit(`acquire ${this.claim.label}`, this.#stop.signal);
+  receive(event: HoldEvent): void {
+    if (event.kind === "granted") this.#granted.resolve(event);
+    else if (event.kind === "lost") this.#lose(toError(event.failure));
+    else this.#end(event);
   }
 
-  /** A burst waits here, where it needs no renewals. It may do so while its wait lasts and the cluster responds. */
-  async #admit(): Promise<() => void> {
-    const { transport, claim } = this;
-    const limit = this.#limit();
-    await this.releases.admit(claim, limit);
-    const deadline = () => Math.max(limit.deadline(), Math.min(transport.cluster.respondedAt + transport.timeout, claim.deadline));
-    const timeout = (pause: string | undefined) =>
-      now() < transport.cluster.respondedAt + transport.timeout
-        ? new UnavailableError(`cannot acquire ${claim.label} in time: too many earlier calls of this client are queued`)
-        : limit.timeout(pause);
-    return transport.gates.newCalls.enter({ signal: limit.signal, deadline, timeout });
+  abandon(why: string): void {
+    const label = this.#label;
+    this.#lose(lockLost(label, "expired", why));
+    let failure: Failure | undefined;
+    if (this.#state === "waiting") failure = { type: "unavailable", message: `cannot acquire ${label}: ${why}` };
+    else if (this.#outcome === "returned" && this.wanted.kind === "lock") failure = toFailure(lockLost(label, "unconfirmed", why));
+    this.#end({ failure, transient: true });
   }
 
-  async #runInSession<T>(session: Session, work: Work<T>, leaveGate: () => void): Promise<T> {
-    const { transport, claim } = this;
-    const lease = new Lease(transport, session, claim.label, (loss) => this.#stop.abort(loss));
-    const waiting = setTimeout(leaveGate, PROMPT_GRANT + 2 * transport.cluster.latency);
-    let failure: unknown;
-    try {
-      const acquired = await claim.acquire(transport, session.id, this.#stop.signal).finally(() => {
-        clearTimeout(waiting);
-        leaveGate();
-      });
-      return await this.#work(lease, acquired, work);
-    } catch (error) {
-      failure = error;
-      if (!this.started) lease.check();
-      throw this.started ? error : (lease.loss ?? error);
-    } finally {
-      lease.stop();
-      const refused = failure instanceof NotAcquiredError || failure instanceof PermissionDeniedError;
-      const lifts = claim.holdAtLeastMs > 0 && !this.started && !refused;
-      // After an outage has failed the call, its caller does not wait for a second timeout.
-      const outage = failure instanceof UnavailableError || (failure instanceof LockLostError && failure.reason !== "taken");
-      const timeout = outage ? transport.cluster.patience : transport.timeout;
-      await this.releases.release({ claim, sessionId: session.id, lifts, expiry: lease.end + session.ttl }, timeout);
-    }
+  #end(ended: Pick<Ended, "failure" | "transient">): void {
+    this.#granted.resolve(undefined);
+    this.#ended.resolve(ended);
   }
 
-  async #work<T>(lease: Lease, { entry, hasMinimum }: Acquired, work: Work<T>): Promise<T> {
-    const signal = checking(this.#stop.signal, () => lease.check());
-    signal.throwIfAborted();
-    lease.entry = entry;
-    this.started = true;
-    const grantedAt = now();
-    const [outcome] = await Promise.allSettled([(async () => work({ token: BigInt(entry.fencing_token), signal }))()]);
-    lease.check();
-    const { loss } = lease;
-    this.#stop.abort(new LatchkeyError(`${this.claim.label} is being released, because its function has ended`));
-    if (this.claim.holdAtLeastMs > 0 && !hasMinimum) await lease.keepUntil(grantedAt + this.claim.holdAtLeastMs);
-    lease.stop();
+  #lose(error: LatchkeyError): void {
+    if (this.#state === "finished" || this.#loss) return;
+    this.#loss = error;
+    this.#stop.abort(error);
+  }
+
+  /** Returns how the function has ended, or undefined if it must not start. */
+  async #work<T>(granted: Granted, work: Work<T>): Promise<PromiseSettledResult<T> | undefined> {
+    const clock = new Clock(granted.clock);
+    const deadline = new Deadline(granted.deadline);
+    const check = () => {
+      if (this.#state === "finished" || this.#loss) return;
+      const loss = deadline.check(clock.read());
+      if (loss) this.#lose(lockLost(this.#label, loss));
+    };
+    const signal = checking(this.#stop.signal, check);
+    if (signal.aborted) return undefined;
+
+    this.#state = "working";
+    const [result] = await Promise.allSettled([(async () => this.#refuseGenerator(await work({ token: granted.token, signal })))()]);
+    check();
+    this.#state = "finished";
+    if (this.#loss) this.#outcome = "lost";
+    else this.#outcome = result.status === "fulfilled" ? "returned" : "threw";
+    this.#stop.abort(new LatchkeyError(`${this.#label} is being released, because its function has ended`));
+    return result;
+  }
+
+  #refuseGenerator<T>(value: T): T {
+    if (!isGenerator(value)) return value;
+    throw new TypeError(
+      `the function under ${this.#label} returned a generator, whose body would run after the release; ` +
+        "iterate it inside the function, for example with Array.fromAsync",
+    );
+  }
+
+  /** Returns the function's result, or throws. `failure` is the worker's account of a loss. */
+  #report<T>(result: PromiseSettledResult<T>, failure: Failure | undefined): T {
+    const loss = this.#loss;
     if (loss instanceof LockLostError) {
-      this.lost = true;
-      const threwAnother = outcome.status === "rejected" && outcome.reason !== loss;
-      throw threwAnother ? new LockLostError(loss.message, loss.reason, { cause: outcome.reason }) : loss;
+      this.transient = true;
+      const message = failure?.message ?? loss.message; // only the worker knows why its renewals failed
+      if (result.status === "rejected" && result.reason !== loss) throw new LockLostError(message, loss.reason, { cause: result.reason });
+      throw message === loss.message ? loss : new LockLostError(message, loss.reason);
     }
-    if (outcome.status === "rejected") throw outcome.reason;
-    if (this.claim.confirms) await lease.confirm();
-    return outcome.value;
+    if (result.status === "rejected") {
+      const error: unknown = result.reason;
+      if (!meansNotRun(error)) throw error;
+      throw new NestedCallError(`the function under ${this.#label} has started, and a call inside it failed: ${error.message}`, error);
+    }
+    if (failure) throw toError(failure);
+    return result.value;
   }
 }
 
-/** Makes a signal call `check` before it reports its state, so that it does not depend on a timer. */
+/** Also recognizes a transpiled generator, and a lazy helper such as `rows().map(f)`. A collection's iterator has no `return`. */
+function isGenerator(value: unknown): boolean {
+  const object = asObject(value);
+  const iterable = Symbol.iterator in object || Symbol.asyncIterator in object;
+  return iterable && typeof object.next === "function" && typeof object.return === "function";
+}
+
+/** Makes a signal call `check` before it reports its state, so that it does not depend on a message. */
 function checking(signal: AbortSignal, check: () => void): AbortSignal {
   for (const property of ["aborted", "reason"]) {
     Object.defineProperty(signal, property, {

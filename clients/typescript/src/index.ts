@@ -2,6 +2,7 @@ export { Client } from "./client.js";
 export {
   LatchkeyError,
   LockLostError,
+  NestedCallError,
   NotAcquiredError,
   PermissionDeniedError,
   RequestError,

@@ -1,10 +1,6 @@
 // Checks arguments at run time, because JavaScript callers have no types. No message quotes a secret.
 
-import { X509Certificate } from "node:crypto";
-import { createSecureContext, type SecureContext } from "node:tls";
-
-import { Endpoint } from "./endpoint.js";
-import { describe } from "./errors.js";
+import { labelOf } from "./names.js";
 import type { ClientOptions, LeadOptions, LockOptions, TlsOptions } from "./types.js";
 
 /** The server's limit for a wait and a minimum hold: 365 days. */
@@ -86,23 +82,36 @@ const clientOptions = fields<ClientOptions>({
   requestTimeoutMs: between(100, MAX_DURATION),
 });
 
-export function checkLock(name: string, options: LockOptions, work: unknown): void {
+/** Runs the checks of a call, and names its lock or election in their error. */
+function checkCall(kind: "lock" | "term", name: string, work: unknown, checkOptions: () => void): void {
   text(1, 1024)("name", name);
-  lockOptions("options", options);
-  aWork("the third argument", work);
-  const { shared, capacity, permits } = options;
-  if (shared && capacity !== undefined) throw new TypeError("shared and capacity cannot be combined");
-  if (permits !== undefined && capacity === undefined) throw new TypeError("permits requires capacity");
-  if (permits !== undefined) between(1, capacity ?? 1, true)("permits", permits);
+  try {
+    checkOptions();
+    aWork("the third argument", work);
+  } catch (error) {
+    if (!(error instanceof TypeError || error instanceof RangeError)) throw error;
+    const Invalid = error instanceof TypeError ? TypeError : RangeError;
+    throw new Invalid(`cannot acquire ${labelOf(kind, name)}: ${error.message}`);
+  }
+}
+
+export function checkLock(name: string, options: LockOptions, work: unknown): void {
+  checkCall("lock", name, work, () => {
+    lockOptions("options", options);
+    const { shared, capacity, permits } = options;
+    if (shared && capacity !== undefined) throw new TypeError("shared and capacity cannot be combined");
+    if (permits !== undefined && capacity === undefined) throw new TypeError("permits requires capacity");
+    if (permits !== undefined) between(1, capacity ?? 1, true)("permits", permits);
+  });
 }
 
 export function checkLead(name: string, options: LeadOptions, work: unknown): void {
-  text(1, 1024)("name", name);
-  leadOptions("options", options);
-  aWork("the third argument", work);
-  if (options.value?.startsWith(ENTRY_PREFIX)) {
-    throw new RangeError(`value must not start with "${ENTRY_PREFIX}", which marks the entries of locks`);
-  }
+  checkCall("term", name, work, () => {
+    leadOptions("options", options);
+    if (options.value?.startsWith(ENTRY_PREFIX)) {
+      throw new RangeError(`value must not start with "${ENTRY_PREFIX}", which marks the entries of locks`);
+    }
+  });
 }
 
 export function checkClient(options: ClientOptions): void {
@@ -111,40 +120,4 @@ export function checkClient(options: ClientOptions): void {
   if ((user === undefined) !== (password === undefined)) throw new TypeError("user and password must be given together");
   if (credentials && user !== undefined) throw new TypeError("credentials cannot be combined with user and password");
   if ((tls?.cert === undefined) !== (tls?.key === undefined)) throw new TypeError("cert and key must be given together");
-}
-
-/** Returns the endpoints in random order, so that a fleet neither starts nor fails over at the same node. */
-export function parseEndpoints({ endpoints = "127.0.0.1:2379", tls }: ClientOptions): [Endpoint, ...Endpoint[]] {
-  const context = tls && secureContext(tls);
-  const list = [endpoints].flat().join(",");
-  if (list.includes("@")) throw new TypeError("an endpoint must not contain credentials; pass user and password");
-  const [first, ...others] = list
-    .split(",")
-    .map((address) => address.trim())
-    .filter((address) => address !== "")
-    .map((address) => ({ endpoint: new Endpoint(parseUrl(address, tls !== undefined), context), rank: Math.random() }))
-    .sort((a, b) => a.rank - b.rank)
-    .map(({ endpoint }) => endpoint);
-  if (!first) throw new TypeError("endpoints must not be empty");
-  return [first, ...others];
-}
-
-function parseUrl(address: string, secure: boolean): URL {
-  const full = address.includes("://") ? address : `${secure ? "https" : "http"}://${address}`;
-  const url = URL.canParse(full) ? new URL(full) : undefined;
-  if (!url || !["http:", "https:"].includes(url.protocol) || url.search || (full !== address && !/:\d+(\/|$)/.test(address))) {
-    throw new TypeError(`invalid endpoint ${JSON.stringify(address.split("?")[0])}: use HOST:PORT, or an http or https URL without a query`);
-  }
-  if (secure && url.protocol !== "https:") throw new TypeError(`endpoint ${address} does not use TLS, but tls is set`);
-  return url;
-}
-
-function secureContext({ ca, cert, key }: TlsOptions): SecureContext {
-  const bytes = (pem: string | Uint8Array | undefined) => (pem === undefined ? undefined : Buffer.from(pem));
-  try {
-    if (ca !== undefined) new X509Certificate(ca); // createSecureContext ignores an invalid CA
-    return createSecureContext({ ca: bytes(ca), cert: bytes(cert), key: bytes(key) });
-  } catch (error) {
-    throw new TypeError(`tls has an invalid certificate or key: ${describe(error)}`, { cause: error });
-  }
 }

@@ -58,10 +58,10 @@ export interface Grant {
   readonly token: bigint;
   /**
    * Aborts if the lock may be lost, if the caller's signal aborts, and when the function has ended.
-   * `aborted` and `throwIfAborted()` read the clock, so they are current even after a blocked event loop.
+   * `aborted` and `throwIfAborted()` are current even while the event loop is blocked.
    */
   readonly signal: AbortSignal;
 }
 
-/** The function that runs under a lock. It must await all of its work. */
+/** The function that runs under a lock. It must await all of its work, and must not return a generator. */
 export type Work<T> = (grant: Grant) => T | PromiseLike<T>;

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 
-import { Gate } from "../dist/gate.js";
+import { Gate } from "../dist/worker/gate.js";
 
 const limit = { deadline: () => Infinity };
 const patience = () => 60_000;

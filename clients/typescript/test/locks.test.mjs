@@ -1,9 +1,11 @@
+import { suspend } from "./hooks.mjs";
+
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { getEventListeners, once } from "node:events";
 import { hostname } from "node:os";
 import { test } from "node:test";
 
-import { Client, LockLostError } from "latchkey-client";
+import { Client, LockLostError, NestedCallError } from "latchkey-client";
 
 import { eventually, freeAddress, latch, OUTAGE, Server } from "./server.mjs";
 
@@ -13,13 +15,6 @@ const ttlMs = 120_000;
 const never = () => assert.fail("the function ran");
 const tryLock = (name, options) => client.withLock(name, { ttlMs, waitMs: 0, ...options }, () => "ran");
 const base64 = (text) => Buffer.from(text).toString("base64");
-
-/** Moves the wall clock forward and runs no timer, as a suspend does. */
-function suspend(t, milliseconds) {
-  const later = Date.now() + milliseconds;
-  const mock = t.mock.method(Date, "now", () => later);
-  return () => mock.mock.restore();
-}
 
 test("a holder is named, excludes others, and releases after an error", async () => {
   const failure = new Error("from the work");
@@ -80,9 +75,9 @@ for (const [how, look] of Object.entries({
   throwIfAborted: (signal) => assert.throws(() => signal.throwIfAborted(), LockLostError),
   "the abort event": (signal) => once(signal, "abort"),
 })) {
-  test(`${how} reports a suspend of 96% of the TTL`, async (t) => {
+  test(`${how} reports a suspend of 96% of the TTL`, async () => {
     const call = client.withLock("suspended", { ttlMs }, ({ signal }) => {
-      t.after(suspend(t, 0.96 * ttlMs));
+      suspend(0.96 * ttlMs);
       return look(signal);
     });
     await assert.rejects(call, (error) => {
@@ -92,22 +87,21 @@ for (const [how, look] of Object.entries({
   });
 }
 
-test("a lost lock is not released while its function runs, and keeps that function's error", async (t) => {
+test("a lost lock is not released while its function runs, and keeps that function's error", async () => {
   const cause = new Error("from the work");
   const call = client.withLock("lingering", { ttlMs }, async ({ signal }) => {
-    const resume = suspend(t, ttlMs);
+    suspend(ttlMs);
     assert.ok(signal.aborted);
-    resume();
     await assert.rejects(tryLock("lingering", { waitMs: 200 }), { name: "NotAcquiredError" });
     throw cause;
   });
   await assert.rejects(call, { reason: "expired", cause });
 });
 
-test("a grant that arrives after a suspend does not start the function, and leaves no minimum hold", async (t) => {
+test("a grant that arrives after a suspend does not start the function, and leaves no minimum hold", async () => {
   const endpoints = await server.proxy(async ({ path, forward }) => {
     const response = await forward();
-    if (path.endsWith("/acquire")) t.after(suspend(t, ttlMs));
+    if (path.endsWith("/acquire")) suspend(ttlMs);
     return response;
   });
   const call = new Client({ endpoints }).withLock("late", { ttlMs, holdAtLeastMs: 600_000 }, never);
@@ -157,6 +151,48 @@ test("an abort ends a wait with its reason, and passes on the result of running 
   });
   assert.deepEqual(result, [1, 0]);
   await assert.rejects(client.withLock("aborted", options, never), (error) => error === reason);
+});
+
+test("calls share one listener on the caller's signal, and the last removes it", async () => {
+  const { signal } = new AbortController();
+  const listeners = () => getEventListeners(signal, "abort").length;
+  const nested = () => client.lead("listener/inner", { ttlMs, signal }, listeners);
+  for (let round = 0; round < 2; round++) {
+    assert.equal(await client.withLock("listener/outer", { ttlMs, signal }, nested), 1);
+    assert.equal(listeners(), 0);
+  }
+});
+
+test("a result whose body would run after the release is refused", async () => {
+  function* rows() {
+    yield never();
+  }
+  async function* pages() {
+    yield never();
+  }
+  for (const work of [() => rows(), () => pages(), async () => pages(), () => rows().map(String)]) {
+    for (const method of ["withLock", "lead"]) {
+      await assert.rejects(client[method]("lazy", { ttlMs }, work), { name: "TypeError", message: /"lazy" returned a generator/ });
+    }
+  }
+  assert.ok(await server.isFree("lazy"));
+  assert.deepEqual([...(await client.withLock("lazy", { ttlMs }, () => new Set([1]).values()))], [1]);
+});
+
+test("an inner call's error does not say that the outer function has not run", async () => {
+  const unreachable = new Client({ endpoints: await freeAddress(), requestTimeoutMs: 100 });
+  const denial = { status: 403, text: '{"error":"etcdserver: permission denied"}' };
+  const denied = new Client({ endpoints: await server.proxy(() => denial) });
+  await client.withLock("stock", { ttlMs }, async () => {
+    for (const [cause, inner] of Object.entries({ NotAcquiredError: client, UnavailableError: unreachable, PermissionDeniedError: denied })) {
+      for (const method of ["withLock", "lead"]) {
+        const error = await client[method]("order", { ttlMs }, () => inner.withLock("stock", { waitMs: 0 }, never)).catch((thrown) => thrown);
+        assert.ok(error instanceof NestedCallError, error);
+        assert.equal(error.cause.name, cause);
+        assert.match(error.message, /"order".*lock "stock"/);
+      }
+    }
+  });
 });
 
 test("an unreachable cluster is named in the error", async () => {

@@ -57,7 +57,7 @@ test("invalid arguments of a call", async () => {
     [{ metadata: "é".repeat(2049) }, /4096 bytes/],
     [{ signal: new AbortController() }, /AbortSignal/],
   ]) {
-    await assert.rejects(client.withLock("a", options, work), message);
+    await assert.rejects(client.withLock("a", options, work), (error) => message.test(error.message) && error.message.includes('lock "a"'));
   }
   for (const name of ["", 7, "\ud800", "a".repeat(1025)]) await assert.rejects(client.withLock(name, {}, work), /name must/);
   for (const bad of [undefined, Promise.resolve(), async function* () {}]) await assert.rejects(client.withLock("a", {}, bad), /third argument/);

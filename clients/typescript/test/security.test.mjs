@@ -3,11 +3,12 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
+import { getCACertificates, setDefaultCACertificates } from "node:tls";
 import { inspect } from "node:util";
 
 import { Client } from "latchkey-client";
 
-import { eventually, Server, tempDir } from "./server.mjs";
+import { block, eventually, Server, tempDir } from "./server.mjs";
 
 const dir = tempDir();
 const ttlMs = 120_000;
@@ -49,6 +50,13 @@ test("locks and elections work with a CA, a client certificate and a password", 
   assert.doesNotMatch(inspect(client, { depth: null, showHidden: true }), /hunter2|PRIVATE/);
 });
 
+test("without ca, the client trusts the default CAs of the application's thread", async (t) => {
+  const defaults = getCACertificates("default");
+  t.after(() => setDefaultCACertificates(defaults));
+  setDefaultCACertificates([ca]);
+  await new Client({ endpoints: secure.address, tls: { ...tls, ca: undefined }, ...login }).withLock("jobs/a", { ttlMs }, () => undefined);
+});
+
 test("each mistake is named, and no error has the password", { concurrency: true }, async (t) => {
   const named = { ca, ...certificate("named", "/CN=worker", ...signed) };
   const noLogin = { user: undefined, password: undefined };
@@ -67,6 +75,7 @@ test("each mistake is named, and no error has the password", { concurrency: true
     const client = new Client({ endpoints: secure.address, tls, ...login, requestTimeoutMs: 5000, ...options });
     const error = await client.withLock("jobs/a", { ttlMs }, never).catch((thrown) => thrown);
     assert.match(`${error.name}: ${error.message}`, new RegExp(`^${name}: .*${message.source}`, message.flags));
+    assert.match(error.message, /lock "jobs\/a"/);
     assert.doesNotMatch(inspect(error), /hunter2/);
   };
   await Promise.all(Object.entries(mistakes).map(([title, mistake]) => t.test(title, fails(mistake))));
@@ -95,11 +104,17 @@ test("holders share one login after their token has expired, although the callba
   assert.ok(logins > 1 && logins < 10, `${logins} logins`);
 });
 
+test("a holder logs in again while the event loop is blocked", async () => {
+  certificate("jwt", "/CN=jwt");
+  const server = await startWithAuth([`--auth-token=jwt,priv-key=${join(dir, "jwt.key")},sign-method=ES256,ttl=3s`]);
+  await new Client({ endpoints: server.address, credentials: () => login }).withLock("jobs/a", { ttlMs: 5000 }, () => block(8000));
+});
+
 test("a foreign service gets no password or token", async () => {
   const server = await startWithAuth([]);
   const seen = [];
   const foreign = await server.proxy(({ body, token }) => {
-    seen.push(body + token);
+    if (body + token !== "") seen.push(body + token); // the cluster check sends neither
     return { status: 401, text: '{"error":"log in first"}' };
   });
   await eventually(async () => {

@@ -1,7 +1,7 @@
 // Real servers, and a proxy that intercepts single requests.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import http from "node:http";
@@ -29,6 +29,11 @@ export async function eventually(condition) {
   for (const deadline = performance.now() + PATIENCE; !(await condition()); await sleep(20)) {
     assert.ok(performance.now() < deadline, `this did not become true: ${condition}`);
   }
+}
+
+/** Blocks the event loop. */
+export function block(milliseconds) {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
 }
 
 /** Returns a promise with its function `resolve`. */
@@ -95,6 +100,12 @@ export class Server {
     return eventually(async () => (await this.queue(name)).waiters.length === count);
   }
 
+  /** Blocks the event loop until a lock has a holder. */
+  blockUntilHeld(name) {
+    const poll = `while ((await (await fetch("${this.url}/api/v1/locks/${name}")).json()).holders.length === 0);`;
+    execFileSync("node", ["--input-type=module", "-e", poll], { timeout: PATIENCE });
+  }
+
   forceRelease(name, token) {
     return this.call("/api/v1/locks/force-release", { lock_key: name, fencing_token: String(token) });
   }
@@ -105,7 +116,7 @@ export class Server {
       const [path, body, token = ""] = [request.url, await text(request), request.headers.authorization];
       const forward = (sent = body) => this.send(path, sent, token);
       const reply = await (async () => (await intercept({ path, body, token, forward })) ?? forward())().catch(() => OUTAGE);
-      response.writeHead(reply.status).end(reply.text);
+      response.writeHead(reply.status, reply.headers).end(reply.text);
     });
     cleanups.push(() => proxy.close().closeAllConnections());
     return listen(proxy);

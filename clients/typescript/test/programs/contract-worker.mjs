@@ -1,7 +1,7 @@
 // The worker of e2e/contract, whose package documentation describes the arguments, commands and events.
 
 import { EventEmitter, once } from "node:events";
-import { appendFileSync, writeSync } from "node:fs";
+import { appendFileSync, readFileSync, writeSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -21,10 +21,17 @@ const input = new EventEmitter();
 createInterface({ input: process.stdin })
   .on("line", (line) => {
     if (line === "cancel") caller.abort();
+    else if (line === "fill_pool") fillPool();
     else commands.push(line);
     input.emit("line");
   })
   .on("close", () => process.exit());
+
+/** Occupies the only thread of libuv's pool for good: nothing opens the other end of the FIFO. */
+function fillPool() {
+  void readFile(options.fifo);
+  say("filled");
+}
 
 /** Returns the next command, or undefined if the signal aborts first. */
 async function nextCommand(signal) {
@@ -42,7 +49,8 @@ function connect() {
   Math.random = () => 0; // the test chooses the order of the endpoints
   try {
     const requestTimeoutMs = mode === "claim" ? number("wait_ms") : undefined;
-    return new Client({ endpoints, requestTimeoutMs, credentials: options.credentials && credentials });
+    const tls = options.ca && { ca: readFileSync(options.ca) };
+    return new Client({ endpoints, tls, requestTimeoutMs, credentials: options.credentials && credentials });
   } finally {
     Math.random = random;
   }
@@ -155,6 +163,19 @@ const modes = {
         (token) => say(`ran ${token}`),
         (error) => (error instanceof NotAcquiredError ? say("skipped") : sayError(error)),
       );
+    }
+  },
+
+  async nested() {
+    const work = () => {
+      say("ran");
+      return client.withLock(options.also, { ttlMs, waitMs: 0 }, () => undefined);
+    };
+    try {
+      await client.withLock(name, lockOptions, work);
+    } catch (error) {
+      if (!(error instanceof NotAcquiredError)) throw error;
+      say(`not_acquired ${error}`);
     }
   },
 

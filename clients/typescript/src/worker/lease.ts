@@ -1,8 +1,10 @@
+import { Deadline, type Loss } from "../deadline.js";
+import { describe, lockLost, RequestError, UnavailableError, type LatchkeyError } from "../errors.js";
 import type { Call } from "./call.js";
-import { describe, LockLostError, RequestError, UnavailableError, type LatchkeyError } from "./errors.js";
 import { isGone } from "./responses.js";
 import { Alarm, earlier, now, sleepUntil, type Limit } from "./time.js";
 import type { Transport } from "./transport.js";
+import type { Origin } from "./trust.js";
 
 /** The share of a TTL that the client relies on. The rest covers clock drift. */
 const SAFE_SHARE = 0.95;
@@ -12,7 +14,7 @@ const RENEWALS_PER_TTL = 4;
 const MAX_RENEWAL_INTERVAL = 4000;
 const DENIAL_PAUSE = 500;
 
-export interface Session {
+export interface Session extends Origin {
   /** In hexadecimal. */
   id: string;
   ttl: number;
@@ -31,22 +33,26 @@ export interface Entry {
 export async function openSession(transport: Transport, name: string, ttlMs: number, limit: Limit): Promise<Session> {
   const call: Call = {
     path: "/api/v1/sessions",
+    clusterId: undefined,
     body: () => ({ ttl_ms: ttlMs, lock_key: name }),
     accepts: ({ session_id: id, ttl_ms: ttl }) => typeof id === "string" && /^[0-9a-f]+$/.test(id) && Number(ttl) > 0,
     initial: true,
   };
-  let { body, sent } = await transport.call(call, limit);
-  if (now() > sent + Number(body.ttl_ms) / 2) {
-    ({ body, sent } = await transport.call(call, limit)); // an outage has used up most of the first lease
+  let response = await transport.call(call, limit);
+  if (now() > response.sent + Number(response.body.ttl_ms) / 2) {
+    response = await transport.call(call, limit); // an outage has used up most of the first lease
   }
-  return { id: String(body.session_id), ttl: Number(body.ttl_ms), sent };
+  const { body, ...origin } = response;
+  return { ...origin, id: String(body.session_id), ttl: Number(body.ttl_ms) };
 }
 
 /** Renews a session, and reports its loss before the server can let it expire. */
 export class Lease {
+  /** The application's thread can record an expiry here too. */
+  readonly deadline = new Deadline();
   /** Invariant: once it is set, it stays, and nothing is renewed. */
-  loss: LatchkeyError | undefined;
-  /** Set it when the holder starts its work. Renewals then also check the entry. */
+  #loss: { reason: Loss; why: string | undefined } | undefined;
+  /** Set it at the grant. Renewals then also check the entry. */
   entry: Entry | undefined;
   /** When the last successful renewal was sent. */
   #renewed: number;
@@ -59,9 +65,10 @@ export class Lease {
     private readonly transport: Transport,
     private readonly session: Session,
     private readonly label: string,
-    private readonly onLoss: (error: LatchkeyError) => void,
+    private readonly onLoss: () => void,
   ) {
     this.#renewed = session.sent;
+    this.deadline.extend(this.end);
     this.#alarm = new Alarm(
       () => this.end,
       () => this.check(),
@@ -71,16 +78,28 @@ export class Lease {
 
   /** The earliest time at which the lease can expire. */
   get end(): number {
-    return this.#renewed + this.session.ttl * SAFE_SHARE;
+    return Math.floor(this.#renewed + this.session.ttl * SAFE_SHARE);
   }
 
   /** Reads the clock, because after a pause other code can run before the alarm. */
   check(): void {
-    if (this.#stopped || now() < this.end) return;
-    const why = this.#alarm.explainPause(this.#renewed) ?? this.transport.cluster.explainFailure(this.#renewed);
-    const problem = `its lease was not renewed in time; ${why}`;
-    if (this.entry) this.#lose(new LockLostError(`lost ${this.label}: ${problem}`, "expired"));
-    else this.#lose(new UnavailableError(`cannot keep waiting for ${this.label}: ${problem}`));
+    const reason = this.#stopped ? undefined : this.deadline.check(now());
+    if (!reason) return;
+    const explain = () => this.#alarm.explainPause(this.#renewed) ?? this.transport.cluster.explainFailure(this.#renewed);
+    this.#loss = { reason, why: reason === "expired" ? explain() : undefined };
+    this.stop();
+    this.onLoss();
+  }
+
+  /** Returns the error for a loss, which depends on whether the function has started. */
+  failure(started: boolean): LatchkeyError | undefined {
+    if (!this.#loss) return undefined;
+    const { reason, why } = this.#loss;
+    if (started) return lockLost(this.label, reason, why);
+    const failed = `cannot keep waiting for ${this.label}`;
+    if (reason === "expired") return new UnavailableError(`${failed}: its lease was not renewed in time; ${why ?? ""}`);
+    if (this.entry) return new RequestError(`${failed}: it was force-released, or its lease was revoked`, "entry_lost");
+    return new RequestError(`${failed}: its lease was revoked`, "session_not_found");
   }
 
   /** Ends the renewals and the reports of a loss. */
@@ -101,21 +120,9 @@ export class Lease {
     try {
       await this.#renew(this.transport.limit("reach a node", undefined, deadline));
     } catch (error) {
-      if (isGone(error) && now() < this.end) throw this.#taken();
-      throw new LockLostError(`cannot confirm that ${this.label} was held to the end: ${describe(error)}`, "unconfirmed");
+      if (isGone(error) && now() < this.end) throw lockLost(this.label, "taken");
+      throw lockLost(this.label, "unconfirmed", describe(error));
     }
-  }
-
-  #lose(error: LatchkeyError): void {
-    if (this.#stopped) return;
-    this.loss = error;
-    this.stop();
-    this.onLoss(error);
-  }
-
-  #taken(): LatchkeyError {
-    if (this.entry) return new LockLostError(`lost ${this.label}: it was force-released, or its lease was revoked`, "taken");
-    return new RequestError(`cannot keep waiting for ${this.label}: its lease was revoked`, "session_not_found");
   }
 
   #nextRenewal(): number {
@@ -130,10 +137,12 @@ export class Lease {
         const sent = await this.#renew(this.transport.limit("renew", signal, Infinity));
         this.check(); // a late response must not revive the lease
         if (!this.#stopped) this.#renewed = sent;
+        this.deadline.extend(this.end);
         due = this.#nextRenewal();
       } catch (error) {
         this.check(); // after a pause, the news of an expiry can overtake the alarm
-        if (isGone(error)) this.#lose(this.#taken());
+        if (isGone(error)) this.deadline.lose("taken");
+        this.check();
         signal.throwIfAborted();
         // The lease still runs, and a permission may return.
         this.transport.cluster.recordFailure(describe(error));
@@ -147,6 +156,7 @@ export class Lease {
     const { entry, session, transport } = this;
     const call: Call = {
       path: entry ? "/api/v1/locks/renew" : "/api/v1/sessions/renew",
+      clusterId: session.clusterId,
       body: () => entry ?? { session_id: session.id },
       accepts: (body) => body.session_id === session.id && Number(entry ? body.lease_time_ms : body.ttl_ms) > 0,
       leaseEnd: this.end,

@@ -1,20 +1,23 @@
+import { NotAcquiredError, RequestError } from "../errors.js";
+import { asInt64, asObjects, type Json } from "../json.js";
+import type { WantedLock } from "../messages.js";
+import { holderName, labelOf } from "../names.js";
+import { MAX_DURATION } from "../options.js";
 import type { Call } from "./call.js";
-import { holderName, type Claim } from "./claim.js";
-import { NotAcquiredError, RequestError } from "./errors.js";
-import { MAX_DURATION } from "./options.js";
-import { asInt64, asObjects, isGone, type Json } from "./responses.js";
+import type { Claim } from "./claim.js";
+import type { Session } from "./lease.js";
+import { isGone } from "./responses.js";
 import { now, type Limit } from "./time.js";
 import type { Transport } from "./transport.js";
-import type { LockOptions } from "./types.js";
 
 /** Through rounding and clock drift, the server can time out this long before the client. */
 const EARLY_TIMEOUT = 50;
 const MAX_FINAL_TRIES = 4;
 
 /** Returns the claim of a lock. The options must be valid. */
-export function lockClaim(name: string, options: LockOptions): Claim {
-  const { ttlMs = 10_000, waitMs = Infinity, holdAtLeastMs = 0, shared, capacity, permits = 1, metadata } = options;
-  const label = `lock ${JSON.stringify(name)}`;
+export function lockClaim(wanted: WantedLock): Claim {
+  const { name, ttlMs = 10_000, waitMs = Infinity, holdAtLeastMs = 0, shared, capacity, permits = 1, metadata } = wanted;
+  const label = labelOf("lock", name);
   const deadline = now() + Math.min(waitMs, MAX_DURATION);
   const holder = { lock_key: name, client_id: holderName() };
   const request = {
@@ -26,9 +29,10 @@ export function lockClaim(name: string, options: LockOptions): Claim {
     metadata,
   };
 
-  async function acquire(transport: Transport, sessionId: string, signal: AbortSignal) {
+  async function acquire(transport: Transport, { id: sessionId, clusterId }: Session, signal: AbortSignal) {
     const call: Call = {
       path: "/api/v1/locks/acquire",
+      clusterId,
       body: () => ({ ...request, session_id: sessionId, block_time_ms: Math.max(0, Math.floor(deadline - now())) }),
       accepts: (body) =>
         body.acquired === true

@@ -1,19 +1,24 @@
 import http from "node:http";
 import https from "node:https";
+import { isIP } from "node:net";
 import type { SecureContext } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 
-import { describe } from "./errors.js";
-import { abortable } from "./time.js";
+import { abortable, unlessAborted } from "../abort.js";
+import { describe } from "../errors.js";
 
 /** Idle connections close after this time, so a client that is dropped leaks none. */
 const IDLE_TIMEOUT = 30_000;
 /** In characters. It leaves room for a list of several thousand holders with their metadata. */
 const MAX_RESPONSE = 32 << 20;
+const CLUSTER_HEADER = "latchkey-cluster";
 
-export interface Post {
+export interface Outgoing {
   path: string;
-  body: object;
+  /** Without a body, the method is GET. */
+  body?: object;
+  /** A node of another cluster rejects the request. */
+  clusterId?: string | undefined;
   signal: AbortSignal;
   token?: string | undefined;
   /** Uses a connection of its own. A long wait would not notice that an idle one has died. */
@@ -27,38 +32,63 @@ export interface Reply {
   status: number;
   text: string;
   retryAfterMs: number;
+  clusterId: string | undefined;
 }
 
-/** The connections to one address. Node's agent does not let idle ones keep the process alive. */
+/** The connections to one address. */
 export class Endpoint {
   /** When the newest request was sent that has succeeded here. */
   provenAt = -Infinity;
   /** Whether it has asked for a login. Another endpoint may be a foreign service, and gets no token. */
   wantsToken = false;
-  readonly name: string;
-  readonly #target: http.RequestOptions;
+  /** Whether its host name no longer has this address. */
+  retired = false;
+  readonly #target: https.RequestOptions;
   readonly #prefix: string;
   readonly #pooled: http.Agent;
   readonly #fresh: http.Agent;
 
-  constructor(url: URL, secureContext: SecureContext | undefined) {
+  /**
+   * @param address The IP address, if it is known.
+   * @param resolve Returns when `address` is set.
+   */
+  constructor(
+    readonly url: URL,
+    public address: string | undefined,
+    secureContext: SecureContext | undefined,
+    private readonly resolve: () => Promise<void>,
+  ) {
     const { protocol, hostname, port } = urlToHttpOptions(url);
     const Agent = protocol === "https:" ? https.Agent : http.Agent;
-    this.#target = { protocol, hostname, port, method: "POST" };
+    // The certificate must have the URL's host name, although the connection goes to an address.
+    const name = (hostname ?? "").replace(/\.$/, "");
+    this.#target = { protocol, port, servername: isIP(name) ? "" : name };
     this.#prefix = url.pathname.replace(/\/+$/, "");
     const tls: https.AgentOptions = { secureContext };
     this.#pooled = new Agent({ ...tls, keepAlive: true, timeout: IDLE_TIMEOUT });
     this.#fresh = new Agent(tls);
-    this.name = url.origin + this.#prefix;
   }
 
-  post({ path, body, signal, token, fresh, onData }: Post): Promise<Reply> {
+  get name(): string {
+    const resolved = this.#target.servername && this.address;
+    return this.url.origin + this.#prefix + (resolved ? ` (${resolved})` : "");
+  }
+
+  async send({ path, body, clusterId, signal, token, fresh, onData }: Outgoing): Promise<Reply> {
+    if (this.address === undefined) await unlessAborted(signal, this.resolve());
     return abortable(signal, (resolve, reject) => {
       const request = http.request({
         ...this.#target,
+        hostname: this.address,
+        method: body ? "POST" : "GET",
         path: this.#prefix + path,
         agent: fresh ? this.#fresh : this.#pooled,
-        headers: { "content-type": "application/json", ...(token && { authorization: token }) },
+        headers: {
+          host: this.url.host,
+          ...(body && { "content-type": "application/json" }),
+          ...(token && { authorization: token }),
+          ...(clusterId && { [CLUSTER_HEADER]: clusterId }),
+        },
       });
       let complete = false;
       request.on("error", reject);
@@ -74,10 +104,11 @@ export class Endpoint {
         response.on("end", () => {
           complete = true;
           const retryAfterMs = Number(response.headers["retry-after"]) * 1000 || 0;
-          resolve({ status: response.statusCode ?? 0, text, retryAfterMs });
+          const named = response.headers[CLUSTER_HEADER];
+          resolve({ status: response.statusCode ?? 0, text, retryAfterMs, clusterId: named ? String(named) : undefined });
         });
       });
-      request.end(JSON.stringify(body));
+      request.end(body && JSON.stringify(body));
       return () => complete || request.destroy();
     });
   }

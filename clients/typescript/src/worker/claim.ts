@@ -1,9 +1,6 @@
 // What a call waits for and then holds, and the keys of its queue.
 
-import { randomBytes } from "node:crypto";
-import { hostname } from "node:os";
-
-import type { Entry } from "./lease.js";
+import type { Entry, Session } from "./lease.js";
 import type { Transport } from "./transport.js";
 
 /** A lock, or the leadership of an election. */
@@ -18,18 +15,13 @@ export interface Claim {
   /** Whether a result needs the server's confirmation that the claim was still held. */
   confirms: boolean;
   /** Returns when the session holds the claim. */
-  acquire(transport: Transport, sessionId: string, signal: AbortSignal): Promise<Acquired>;
+  acquire(transport: Transport, session: Session, signal: AbortSignal): Promise<Acquired>;
 }
 
 export interface Acquired {
   entry: Entry;
   /** Whether the server enforces the minimum hold. */
   hasMinimum: boolean;
-}
-
-/** Returns a unique name that tells an operator the host and process of a holder. */
-export function holderName(): string {
-  return `${hostname().slice(0, 200)}:${process.pid}:${randomBytes(8).toString("hex")}`;
 }
 
 /** Returns the key of a session's entry in a queue, as etcd's recipes name it. */

@@ -1,13 +1,12 @@
 // Tells Latchkey's responses from those of a proxy or another service, and final errors from transient ones.
 
+import { PermissionDeniedError, RequestError } from "../errors.js";
+import { asInt64, asObject, type Json } from "../json.js";
 import type { Reply } from "./endpoint.js";
-import { PermissionDeniedError, RequestError } from "./errors.js";
-
-export type Json = Record<string, unknown>;
 
 /** etcd's gateway sends these with status 400, and the lock API with 401. */
 const LOGIN_ERRORS = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
-/** Status 421 rejects a host name, which another endpoint need not share. */
+/** Status 421 rejects a host name or a cluster ID, which another endpoint need not share. */
 const TRANSIENT_STATUSES = [421, 429, 500, 502, 503, 504];
 
 /** A failed attempt that a retry may cure. */
@@ -18,19 +17,6 @@ export class Transient extends Error {
   ) {
     super(message);
   }
-}
-
-export function asObject(value: unknown): Json {
-  return typeof value === "object" && value !== null ? (value as Json) : {};
-}
-
-export function asObjects(value: unknown): Json[] {
-  return Array.isArray(value) ? value.map(asObject) : [];
-}
-
-/** Returns a token or revision, or 0 if the value is none. */
-export function asInt64(value: unknown): bigint {
-  return typeof value === "string" && /^\d{1,19}$/.test(value) ? BigInt(value) : 0n;
 }
 
 /** Returns the body of a response that `accepts` recognizes. Otherwise throws RequestError or Transient. */
@@ -79,6 +65,11 @@ export function needsLogin(error: unknown): error is PermissionDeniedError {
 /** Reports whether the session or its queue entry no longer exists. */
 export function isGone(error: unknown): error is RequestError {
   return error instanceof RequestError && ["not_holder", "entry_lost", "session_not_found"].includes(error.code ?? "");
+}
+
+/** Reports whether the endpoints belong to different clusters. */
+export function isWrongCluster(error: unknown): boolean {
+  return error instanceof RequestError && error.code === "wrong_cluster";
 }
 
 /** Recognizes a success of etcd's gateway. */

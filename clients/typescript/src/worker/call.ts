@@ -1,8 +1,8 @@
 // The retry policy of docs/design/clients.md.
 
+import { RequestError } from "../errors.js";
 import { MAX_PATIENCE, type Cluster, type Request, type Response } from "./cluster.js";
 import type { Endpoint } from "./endpoint.js";
-import { RequestError } from "./errors.js";
 import { needsLogin, Transient } from "./responses.js";
 import { earlier, later, limited, now, type Limit } from "./time.js";
 
@@ -171,7 +171,7 @@ class Attempts {
       this.reject(error);
       return;
     }
-    this.cluster.recordFailure(attempt.endpoint.explain(error));
+    this.cluster.recordFailure(attempt.endpoint.explain(error), attempt.endpoint);
     if (attempt !== this.#last) return;
     const retryAfter = error instanceof Transient ? Math.min(error.retryAfterMs, MAX_RETRY_AFTER) : 0;
     this.#schedule(Math.min(Math.max(earlier(this.#pause), later(retryAfter)), this.#pace()), () => this.#sendOnward());

@@ -1,20 +1,15 @@
-// The lease clock, and waits that end at a deadline or an abort. All times are in milliseconds.
+// Waits that end at a deadline of the lease clock. All times are in milliseconds.
+
+import { abortable, type Start } from "../abort.js";
+import { Clock } from "../clock.js";
 
 /** Timers ignore a suspend, so an alarm reads the clock at least this often. */
 const CHECK_INTERVAL = 1000;
-/** A smaller difference between the two clocks is rounding. */
-const MIN_JUMP = 20;
 
-let wallOffset = Date.now() - performance.now();
-let jumps = 0;
+export const clock = Clock.start();
 
-/** Returns monotonic time plus all forward jumps of the wall clock, which is how a suspend appears. */
 export function now(): number {
-  const monotonic = performance.now();
-  const offset = Date.now() - monotonic;
-  if (offset - wallOffset > MIN_JUMP) jumps += offset - wallOffset;
-  wallOffset = offset;
-  return monotonic + jumps;
+  return clock.update();
 }
 
 export function earlier(delay: number): number {
@@ -47,7 +42,7 @@ export class Alarm {
     this.#recordPause();
     if (this.#pause.end <= since || this.#pause.length < (now() - since) / 4) return undefined;
     const seconds = (this.#pause.length / 1000).toFixed(1);
-    return `the event loop was blocked or the process was paused for at least ${seconds} s`;
+    return `the process was paused for at least ${seconds} s`;
   }
 
   #recordPause(): void {
@@ -66,45 +61,11 @@ export class Alarm {
   }
 }
 
-const listeners = new WeakMap<AbortSignal, Set<() => void>>();
-
-/**
- * Calls `listener` when a signal aborts, and returns a function that removes it.
- * A signal gets only one event listener, because Node warns if more than ten calls share it.
- */
-export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
-  if (!signal) return () => undefined;
-  const all = listeners.get(signal) ?? new Set();
-  if (!listeners.has(signal)) {
-    listeners.set(signal, all);
-    signal.addEventListener("abort", () => all.forEach((notify) => notify()), { once: true });
-  }
-  all.add(listener);
-  return () => all.delete(listener);
-}
-
 /** Ends a wait with the signal's reason, or with the result of `timeout` at the deadline. */
 export interface Limit {
   signal?: AbortSignal | undefined;
   deadline: () => number;
   timeout: (pause: string | undefined) => Error;
-}
-
-/** Starts an operation. It returns a function that frees the operation's resources, however the wait ends. */
-type Start<T> = (resolve: (value: T) => void, reject: (error: unknown) => void) => () => void;
-
-/** Waits for an operation until the signal aborts. */
-export async function abortable<T>(signal: AbortSignal | undefined, start: Start<T>): Promise<T> {
-  signal?.throwIfAborted();
-  const cleanups: (() => void)[] = [];
-  try {
-    return await new Promise<T>((resolve, reject) => {
-      cleanups.push(onAbort(signal, () => reject(signal?.reason as Error)));
-      cleanups.push(start(resolve, reject));
-    });
-  } finally {
-    for (const cleanup of cleanups) cleanup();
-  }
 }
 
 /** Waits for an operation within a limit. */

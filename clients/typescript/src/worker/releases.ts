@@ -1,8 +1,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { describe, UnavailableError } from "../errors.js";
 import type { Call } from "./call.js";
 import { base64, entryKey, type Claim } from "./claim.js";
-import { describe, UnavailableError, warn } from "./errors.js";
+import type { Session } from "./lease.js";
+import { warn } from "./parent.js";
 import { hasHeader } from "./responses.js";
 import { earlier, limited, now, type Limit } from "./time.js";
 import type { Transport } from "./transport.js";
@@ -12,7 +14,7 @@ const RETRY_PAUSE = 1000;
 
 export interface Release {
   claim: Claim;
-  sessionId: string;
+  session: Session;
   /** Whether to delete a minimum hold under which no work has run. */
   lifts: boolean;
   /** After this time the lease has probably expired, so that only a minimum hold is worth a retry. */
@@ -43,7 +45,7 @@ export class Releases {
       throw new UnavailableError(`cannot acquire ${claim.label}: ${MAX_PENDING} failed calls still have to lift their minimum hold`);
     }
     for (const [release, waiters] of this.#lifts) {
-      if (release.claim.name !== claim.name) continue;
+      if (release.claim.name !== claim.name || !this.#inUse(release)) continue;
       await limited<undefined>(limit, (resolve) => {
         const wake = () => resolve(undefined);
         waiters.add(wake);
@@ -52,12 +54,18 @@ export class Releases {
     }
   }
 
-  /** The process can exit in each pause. */
+  /** Reports whether new calls use a release's cluster. After a restore, only their survey can end that release. */
+  #inUse({ session: { clusterId } }: Release): boolean {
+    return clusterId === undefined || clusterId === this.transport.cluster.trust.trusted;
+  }
+
   async #retryPending(): Promise<void> {
     let failed = true;
     for (const release of this.#pending) {
-      if (failed) await sleep(earlier(RETRY_PAUSE), undefined, { ref: false });
-      const wanted = release.lifts || now() < release.expiry;
+      if (failed) await sleep(earlier(RETRY_PAUSE));
+      const replaced = this.transport.cluster.trust.isReplaced(release.session.clusterId);
+      const wanted = (release.lifts && !replaced) || now() < release.expiry;
+      if (!wanted) this.#settle(release);
       failed = wanted && !(await this.#try(release, 2 * this.transport.cluster.patience));
       this.#pending.delete(release);
       if (failed) this.#pending.add(release); // the loop visits it again after the others
@@ -66,9 +74,10 @@ export class Releases {
 
   /** Returns false if a retry may succeed. */
   async #try(release: Release, timeout: number): Promise<boolean> {
-    const { claim, sessionId, lifts } = release;
+    const { claim, session, lifts } = release;
     const limit = this.transport.limit(`release ${claim.label}`, undefined, now() + timeout);
-    const send = (call: Call) => this.transport.call(call, limit, this.transport.gates.releases);
+    const { id: sessionId, clusterId } = session;
+    const send = (call: Omit<Call, "clusterId">) => this.transport.call({ ...call, clusterId }, limit, this.transport.gates.releases);
     try {
       await send({ path: "/api/v1/sessions/close", body: () => ({ session_id: sessionId }), accepts: (body) => body.closed === true });
       if (lifts) {
@@ -81,8 +90,12 @@ export class Releases {
       if (error instanceof UnavailableError) return false;
       warn(`cannot release ${claim.label}, so it stays busy until its ${lifts ? "minimum hold" : "lease"} ends: ${describe(error)}`);
     }
+    this.#settle(release);
+    return true;
+  }
+
+  #settle(release: Release): void {
     this.#lifts.get(release)?.forEach((wake) => wake());
     this.#lifts.delete(release);
-    return true;
   }
 }

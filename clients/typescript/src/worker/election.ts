@@ -1,13 +1,17 @@
 // Elections with the keys of etcd's `concurrency.Election`. A candidate writes its own key, because
 // etcd's Campaign call would delete it whenever its connection closes.
 
-import { base64, entryKey, holderName, type Claim } from "./claim.js";
+import { abortable } from "../abort.js";
+import { RequestError } from "../errors.js";
+import { asInt64, asObject, asObjects, type Json } from "../json.js";
+import type { WantedTerm } from "../messages.js";
+import { labelOf } from "../names.js";
+import { base64, entryKey, type Claim } from "./claim.js";
 import type { Cluster } from "./cluster.js";
-import { RequestError } from "./errors.js";
-import { asInt64, asObject, asObjects, hasHeader, type Json } from "./responses.js";
-import { abortable, earlier, later } from "./time.js";
+import type { Session } from "./lease.js";
+import { hasHeader } from "./responses.js";
+import { earlier, later } from "./time.js";
 import type { Transport } from "./transport.js";
-import type { LeadOptions } from "./types.js";
 
 /** The time between two reads if a watch does not work. nginx, for one, buffers its events by default. */
 const POLL_INTERVAL = 1000;
@@ -15,14 +19,14 @@ const POLL_INTERVAL = 1000;
 const WATCH_INTERVAL = 4000;
 
 /** Returns the claim of one term. The options must be valid. */
-export function electionClaim(name: string, { ttlMs = 10_000, value = holderName() }: LeadOptions): Claim {
-  const label = `the leadership of ${JSON.stringify(name)}`;
+export function electionClaim({ name, ttlMs = 10_000, value }: WantedTerm): Claim {
+  const label = labelOf("term", name);
   const removed = () => new RequestError(`cannot keep waiting for ${label}: the candidate was removed`, "entry_lost");
 
-  async function acquire(transport: Transport, sessionId: string, signal: AbortSignal) {
-    const limit = transport.limit("campaign", signal, Infinity); // the loss of the lease aborts the signal
+  async function acquire(transport: Transport, { id: sessionId, clusterId }: Session, signal: AbortSignal) {
+    const limit = transport.limit(`acquire ${label}`, signal, Infinity); // the loss of the lease aborts the signal
     const kv = async (method: string, body: object) => {
-      const call = { path: `/v3/kv/${method}`, body: () => body, accepts: hasHeader };
+      const call = { path: `/v3/kv/${method}`, clusterId, body: () => body, accepts: hasHeader };
       return (await transport.call(call, limit, transport.gates.waiters)).body;
     };
     const own = { key: base64(entryKey(name, sessionId)) };
@@ -49,7 +53,7 @@ export function electionClaim(name: string, { ttlMs = 10_000, value = holderName
       if (token === 0n || createRevision(await kv("range", own)) !== token) throw removed();
       const key = asObjects(ahead.kvs)[0]?.key;
       if (key === undefined) return { entry: { lock_key: name, fencing_token: String(token) }, hasMinimum: false };
-      await awaitDeletion(transport.cluster, { key, start_revision: String(revision(ahead) + 1n) }, signal);
+      await awaitDeletion(transport.cluster, clusterId, { key, start_revision: String(revision(ahead) + 1n) }, signal);
     }
   }
 
@@ -65,7 +69,7 @@ function createRevision(range: unknown): bigint {
 }
 
 /** Returns when a key may have been deleted, and after a few seconds at the latest. */
-function awaitDeletion(cluster: Cluster, watch: Json, signal: AbortSignal): Promise<undefined> {
+function awaitDeletion(cluster: Cluster, clusterId: string | undefined, watch: Json, signal: AbortSignal): Promise<undefined> {
   return abortable(signal, (resolve) => {
     const stream = new AbortController();
     let timer: NodeJS.Timeout | undefined;
@@ -81,9 +85,9 @@ function awaitDeletion(cluster: Cluster, watch: Json, signal: AbortSignal): Prom
     };
     const endpoint = cluster.preferred;
     const body = { create_request: { ...watch, filters: ["NOPUT"] } };
-    const token = cluster.login?.tokenFor(endpoint);
+    const token = cluster.loginAt(endpoint, clusterId)?.tokenFor(endpoint);
     poll();
-    endpoint.post({ path: "/v3/watch", body, token, fresh: true, signal: stream.signal, onData }).then(poll, poll);
+    endpoint.send({ path: "/v3/watch", body, clusterId, token, fresh: true, signal: stream.signal, onData }).then(poll, poll);
     return () => {
       stream.abort();
       clearTimeout(timer);

@@ -1,6 +1,6 @@
+import { UnavailableError } from "../errors.js";
 import { retry, type Call } from "./call.js";
 import type { Cluster, Response } from "./cluster.js";
-import { UnavailableError } from "./errors.js";
 import { Gate } from "./gate.js";
 import { now, type Limit } from "./time.js";
 
