@@ -76,6 +76,7 @@
 // Its client has only blocks, so "cancel" and SIGTERM abort the caller's signal, and "lost" is followed by the reason. In the modes
 // "lock" and "lead", the command "block MS" blocks the event loop, and then prints "unblocked held" or "unblocked lost" without
 // yielding. "finish MS" blocks, returns from the function, and prints "result ok" or "result REASON".
+// "fill_pool" occupies a thread of libuv's pool by reading the FIFO fifo=PATH, and prints "filled".
 //
 // # Counting work
 //
