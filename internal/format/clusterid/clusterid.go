@@ -5,8 +5,10 @@ package clusterid
 import "strconv"
 
 const (
-	// Header is the HTTP header, and Key the gRPC metadata key.
-	Header, Key = "Latchkey-Cluster", "latchkey-cluster"
+	// Header is the HTTP header.
+	Header = "Latchkey-Cluster"
+	// Key is the gRPC metadata key.
+	Key = "latchkey-cluster"
 	// Any is the value of a request that every cluster may serve.
 	Any = "*"
 	// Rejection is the error message for a request that names another cluster.
