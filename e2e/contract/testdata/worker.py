@@ -9,6 +9,7 @@ import gc
 import os
 import queue
 import signal
+import ssl
 import sys
 import threading
 import time
@@ -22,6 +23,7 @@ _transport.spread = list  # the test chooses the order of the endpoints
 
 mode, endpoints, name, ttl, identity = sys.argv[1:6]
 options = dict(option.split("=", 1) for option in sys.argv[6:])
+tls = ssl.create_default_context(cafile=options["ca"]) if "ca" in options else None
 started = threading.Event()
 input_ended = threading.Event()
 exits: queue.SimpleQueue[str] = queue.SimpleQueue()  # the reasons to leave the block
@@ -75,6 +77,7 @@ def seconds(option: str) -> float | None:
 def connect() -> latchkey.Client:
     return latchkey.Client(
         endpoints,
+        tls=tls,
         credentials=read_credentials if "credentials" in options else None,
         listener=Printer() if "listener" in options else None,
         request_timeout=seconds("wait_ms") if mode == "claim" else 10,
@@ -162,6 +165,16 @@ def hold() -> None:
         if grant is None:
             raise
         print(error, file=sys.stderr)
+
+
+def nested() -> None:
+    try:
+        with client.lock(name, ttl=float(ttl), timeout=seconds("wait_ms")):
+            say("ran")
+            with client.lock(options["also"], ttl=float(ttl), timeout=0):
+                pass
+    except latchkey.NotAcquired as error:
+        say(f"not_acquired {error}")
 
 
 def lead() -> None:
@@ -336,7 +349,7 @@ def fleet() -> None:
 
 
 async def burst() -> None:
-    own = latchkey.AsyncClient(endpoints)
+    own = latchkey.AsyncClient(endpoints, tls=tls)
     grants = 0
 
     async def try_lock(i: int) -> None:
@@ -367,6 +380,7 @@ def main() -> None:
         started.wait()
         modes = {"lock": lock, "lead": lead, "elect": elect, "schedule": schedule, "fleet": fleet}
         modes |= {"work": work, "service": serve, "claim": claim, "burst": lambda: asyncio.run(burst())}
+        modes |= {"nested": nested}
         modes[mode]()
     except (Thrown, KeyboardInterrupt):
         pass

@@ -2,10 +2,15 @@ package io.latchkey;
 
 import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -21,6 +26,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
 
 /**
  * The Java worker of e2e/contract: {@code MODE ENDPOINTS NAME TTL_SECONDS ID [OPTION=VALUE...]}. It prints one line per
@@ -41,9 +48,12 @@ public final class ContractWorker {
     private volatile boolean closing;
     private boolean exiting;
 
-    private ContractWorker(String[] args) {
+    private ContractWorker(String[] args) throws IOException, GeneralSecurityException {
         Arrays.stream(args).skip(5).map(arg -> arg.split("=", 2)).forEach(pair -> options.put(pair[0], pair[1]));
         builder = LatchkeyClient.builder(args[1]).ordered();
+        if (options.containsKey("ca")) {
+            builder.tls(trusting(Path.of(options.get("ca"))));
+        }
         if (options.containsKey("credentials")) {
             builder.credentials(() -> {
                 String[] pair = Files.readString(Path.of(options.get("credentials"))).split(":", 2);
@@ -64,7 +74,7 @@ public final class ContractWorker {
     }
 
     /** Runs until the input ends. */
-    public static void main(String[] args) throws IOException, InterruptedException {
+    public static void main(String[] args) throws IOException, GeneralSecurityException, InterruptedException {
         ContractWorker worker = new ContractWorker(args);
         Thread work = new Thread(() -> worker.work(args[0]));
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -86,6 +96,21 @@ public final class ContractWorker {
         worker.close();
         worker.inputEnded.complete(null);
         work.join();
+    }
+
+    private static SSLContext trusting(Path authorities) throws IOException, GeneralSecurityException {
+        KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
+        store.load(null, null);
+        try (InputStream in = Files.newInputStream(authorities)) {
+            for (Certificate certificate : CertificateFactory.getInstance("X.509").generateCertificates(in)) {
+                store.setCertificateEntry("ca-" + store.size(), certificate);
+            }
+        }
+        TrustManagerFactory trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+        trust.init(store);
+        SSLContext context = SSLContext.getInstance("TLS");
+        context.init(null, trust.getTrustManagers(), null);
+        return context;
     }
 
     private void steerWork(String command) {
@@ -114,6 +139,7 @@ public final class ContractWorker {
                 case "schedule" -> schedule();
                 case "work" -> ending.work();
                 case "service" -> ending.serve();
+                case "nested" -> ending.nested();
                 case "claim" -> ending.claim();
                 case "fleet" -> fleet();
                 case "burst" -> burst();

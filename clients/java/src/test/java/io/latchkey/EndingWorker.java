@@ -13,7 +13,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Consumer;
 
-/** The modes of {@link ContractWorker} that test how a hold ends: "work", "service" and "claim". */
+/** The modes of {@link ContractWorker} that test how a hold ends: "work", "service", "nested" and "claim". */
 record EndingWorker(LatchkeyClient client, String name, Duration ttl, LockOptions how, Map<String, String> options,
         BlockingQueue<String> commands) {
     void work() throws InterruptedException {
@@ -59,6 +59,20 @@ record EndingWorker(LatchkeyClient client, String name, Duration ttl, LockOption
                 Threads.awaitUninterruptibly(new CountDownLatch(1), end);
                 appendToJournal("end");
             });
+        }
+    }
+
+    /** withLockAsync waits without a limit, so none of its errors means that the lock was busy. */
+    void nested() throws InterruptedException {
+        String inner = options.get("also");
+        try {
+            client.withLockAsync(name, how, grant -> {
+                System.out.println("ran");
+                return client.tryAcquireAsync(inner, how, Duration.ZERO).thenCompose(busy -> busy.orElseThrow(
+                        () -> new IllegalStateException("lock " + inner + " is busy under " + name)).closeAsync());
+            }).get();
+        } catch (ExecutionException e) {
+            System.out.println("error " + e.getCause());
         }
     }
 
