@@ -38,10 +38,14 @@ final class Addresses {
     }
 
     CompletableFuture<InetAddress> get(int index) {
+        return all().thenApply(found -> found.get(index % found.size()));
+    }
+
+    CompletableFuture<List<InetAddress>> all() {
         refresh();
         return ready.thenCompose(unused -> known.isEmpty()
                 ? CompletableFuture.failedFuture(new UnknownHostException(failure))
-                : CompletableFuture.completedFuture(known.get(index % known.size())));
+                : CompletableFuture.completedFuture(List.copyOf(known)));
     }
 
     /** Starts a lookup in the background if one is due. */

@@ -47,7 +47,8 @@ final class AsyncScope<T> {
             result.deliver(null, e);
             return;
         }
-        block.call(() -> run(grant)).whenComplete((value, thrown) -> exit(grant, value, Loop.cause(thrown)));
+        block.call(() -> run(grant)).whenComplete((value, thrown) -> exit(grant, value,
+                NestedCallException.disambiguate(Loop.cause(thrown), grant.session.subject)));
     }
 
     private CompletionStage<T> run(Grant grant) {

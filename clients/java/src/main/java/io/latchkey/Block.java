@@ -1,6 +1,5 @@
 package io.latchkey;
 
-import java.lang.System.Logger.Level;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 
@@ -27,7 +26,7 @@ final class Block {
     static Block enter(Grant grant) {
         Block block = new Block(grant.session);
         grant.session.receive(block);
-        grant.session.stopping.add(block::warnAfterTtl);
+        grant.session.stopping.add(grant.session::warnAfterTtl);
         LeakWatch.start(grant, null);
         return block;
     }
@@ -76,13 +75,5 @@ final class Block {
         Thread running = thread;
         return running != null && Stream.of(running.getStackTrace())
                 .anyMatch(frame -> frame.getClassName().equals("java.lang.Shutdown"));
-    }
-
-    private void warnAfterTtl() {
-        session.closing.unlessWithin(session.ttl, () -> {
-            Threads.log(Level.WARNING, "the work under " + session.subject + " was told to stop, but has not returned"
-                    + (session.ended.fired() ? "" : "; the client keeps renewing its lease"), null);
-            warnAfterTtl();
-        });
     }
 }

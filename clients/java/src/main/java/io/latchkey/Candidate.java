@@ -122,7 +122,7 @@ public final class Candidate implements AutoCloseable {
     }
 
     Candidate start() {
-        election.sessions.closing.check();
+        election.checkOpen();
         thread.start();
         return this;
     }
@@ -141,7 +141,8 @@ public final class Candidate implements AutoCloseable {
                 Threads.log(Level.ERROR, "no longer campaigning for \"" + election.name + "\"", e);
             }
         } finally {
-            ended.fire(() -> failure().orElseGet(() -> new LatchkeyException("the candidate is closed")));
+            ended.fire(() -> failure().orElseGet(() -> new LatchkeyException("the candidate is closed")
+                    .naming(election.subject)));
             wake();
         }
     }
@@ -151,7 +152,7 @@ public final class Candidate implements AutoCloseable {
             Grant grant = election.win(value, ttl, Grant::receive);
             if (begin(grant)) {
                 grant.session.stopping.await();
-                election.sessions.closing.check(); // the work may still run, so the lease is left to expire
+                election.sessions.closing.check(); // the work may still run, so only the candidate's close resigns
             }
             grant.session.closeAndWait(Session.CLEANUP_WAIT);
             election.pause();

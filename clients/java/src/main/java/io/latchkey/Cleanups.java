@@ -98,7 +98,7 @@ final class Cleanups {
         }
 
         private CompletableFuture<Void> send(Request request) {
-            return transport.send(request, abort, transport.timeout).thenAccept(Response::require);
+            return transport.send(session.own(request), abort, transport.timeout).thenAccept(Response::require);
         }
 
         private void retry(long pause, LatchkeyException cause) {

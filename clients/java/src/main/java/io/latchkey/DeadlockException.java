@@ -7,4 +7,9 @@ public final class DeadlockException extends LatchkeyException {
     DeadlockException(String message, String code) {
         super(message, code);
     }
+
+    @Override
+    LatchkeyException copy(String message, String errorCode) {
+        return new DeadlockException(message, errorCode);
+    }
 }

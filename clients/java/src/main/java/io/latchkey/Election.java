@@ -13,15 +13,19 @@ import java.util.function.Function;
 /** An election on the keys of etcd's concurrency.Election: the oldest key under NAME/ leads. */
 final class Election {
     private static final long CAMPAIGN_PAUSE = 250 * Clock.MILLISECOND;
+    private static final long MAX_CAMPAIGN_PAUSE = Clock.SECOND;
 
     final Transport transport;
     final Sessions sessions;
     final String name;
+    /** Names the election in messages. */
+    final String subject;
 
     Election(Transport transport, Sessions sessions, String name) {
         this.transport = transport;
         this.sessions = sessions;
         this.name = Json.checkName(name, "election");
+        subject = "leadership of \"" + name + "\"";
     }
 
     /** Runs the task as a block in each term, until it ends by itself. Nothing interrupts it. */
@@ -32,7 +36,7 @@ final class Election {
                 return term.result();
             }
             if (sessions.closing.fired()) {
-                throw term.loss().orElseGet(LatchkeyException::closed);
+                throw term.loss().orElseGet(LatchkeyException::closed).naming(subject);
             }
             pause();
         }
@@ -40,18 +44,27 @@ final class Election {
 
     /** Campaigns until {@code receive} has accepted a term's grant, and returns its result. */
     <T> T win(String value, long ttl, Function<Grant, T> receive) throws InterruptedException {
+        long backoff = CAMPAIGN_PAUSE;
         while (true) {
             long started = Clock.now();
             Session session = null;
             T received = null;
+            long pause = CAMPAIGN_PAUSE;
             try {
                 session = open(ttl);
+                checkCluster(session);
                 received = receive.apply(campaign(session, value, started));
                 return received;
             } catch (LatchkeyException | InterruptedException e) {
                 transport.reportNotAcquired(List.of(name), started, e);
-                if (!(e instanceof LatchkeyException failure && transport.isTransient(failure))) {
+                if (!(e instanceof LatchkeyException failure)) {
                     throw e;
+                }
+                if (failure instanceof DifferentClustersException) { // a restore can mix two clusters for a while
+                    backoff = Math.min(2 * backoff, MAX_CAMPAIGN_PAUSE);
+                    pause = backoff;
+                } else if (!transport.isTransient(failure)) {
+                    throw failure.naming(subject);
                 }
                 Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
             } finally {
@@ -59,24 +72,38 @@ final class Election {
                     session.closeAndWait(Session.CLEANUP_WAIT);
                 }
             }
-            pause();
+            pause(pause);
         }
     }
 
     /** Waits between two campaigns, and throws if the client is closed. */
     void pause() throws InterruptedException {
-        sessions.closing.check();
-        TimeUnit.NANOSECONDS.sleep(Pacing.later(CAMPAIGN_PAUSE));
+        pause(CAMPAIGN_PAUSE);
+    }
+
+    private void pause(long least) throws InterruptedException {
+        checkOpen();
+        TimeUnit.NANOSECONDS.sleep(Pacing.later(least));
+    }
+
+    void checkOpen() {
+        if (sessions.closing.fired()) {
+            throw LatchkeyException.closed().naming(subject);
+        }
     }
 
     Optional<Leader> leader() throws InterruptedException {
-        return leaderOf(readOldest(true));
+        try {
+            return leaderOf(readOldest(true));
+        } catch (LatchkeyException e) {
+            throw e.naming(subject);
+        }
     }
 
     void observe(Consumer<Optional<Leader>> observer) throws InterruptedException {
         Optional<Leader> reported = Optional.empty();
         boolean first = true;
-        try (Changes changes = new Changes(transport, sessions.closing)) {
+        try (Changes changes = new Changes(transport, null, sessions.closing)) {
             while (true) {
                 JsonNode read;
                 try {
@@ -97,19 +124,27 @@ final class Election {
                 reported = current;
                 changes.await(current.isPresent() ? keyOf(read.at("/kvs/0")) : candidates(), read);
             }
+        } catch (LatchkeyException e) {
+            throw e.naming(subject);
         }
     }
 
     private Session open(long ttl) throws InterruptedException {
-        String subject = "leadership of \"" + name + "\"";
         return new Call<>(sessions.closing, abort -> sessions.open(List.of(name), subject, ttl, abort),
                 Session::abandon).await();
+    }
+
+    private void checkCluster(Session session) throws InterruptedException {
+        new Call<>(sessions.closing, abort -> {
+            abort.add(() -> session.renewer.failWaiter(abort::exception));
+            return session.checkCluster();
+        }).await();
     }
 
     /** Adds a candidate, and waits until no older one is left. */
     private Grant campaign(Session session, String value, long started) throws InterruptedException {
         String key = session.keyUnder(name);
-        Request create = Request.create(key, value, session.lease()).asStep();
+        Request create = session.own(Request.create(key, value, session.lease()).asStep());
         Response created = transport.call(create, session.ended);
         if (created.gone()) {
             throw entryGone(session);
@@ -118,11 +153,11 @@ final class Election {
         // The candidate itself, and its predecessor.
         Request newest = Request.range(candidates().put("max_create_revision", token).put("sort_target", "CREATE")
                 .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true)).asStep();
-        try (Changes changes = new Changes(transport, session.ended)) {
+        try (Changes changes = new Changes(transport, session.cluster, session.ended)) {
             while (true) {
                 JsonNode read;
                 try {
-                    read = transport.call(newest, session.ended).require();
+                    read = transport.call(session.own(newest), session.ended).require();
                 } catch (UnavailableException e) {
                     session.ended.check();
                     continue; // the candidate keeps its position while its lease lasts

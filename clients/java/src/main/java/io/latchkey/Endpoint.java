@@ -1,16 +1,17 @@
 package io.latchkey;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import javax.net.ssl.SSLContext;
 
 /** One URL of the cluster. It is used on the loop. */
-final class Endpoint {
+final class Endpoint implements Clusters.Surveyed {
     final Http http;
 
     private final String url;
@@ -67,8 +68,10 @@ final class Endpoint {
             if (token() != null && !token().equals(used)) {
                 return resend(route, request);
             }
-            Login.Sender sender = (user, abort) -> post(new Http.Route(route.address(), true, abort), user, null);
-            return login.share(sender, closed).thenCompose(result -> {
+            String cluster = request.cluster() == null ? response.cluster() : request.cluster();
+            Login.Sender sender =
+                    (user, abort) -> post(new Http.Route(route.address(), true, abort), user.in(cluster), null);
+            return login.share(sender, cluster, closed).thenCompose(result -> {
                 if (!result.wrongPassword()) {
                     return resend(route, request);
                 }
@@ -77,9 +80,18 @@ final class Endpoint {
         });
     }
 
-    CompletableFuture<Boolean> watch(Http.Route route, ObjectNode watch) {
-        return http.post(route, new Request("/v3/watch", watch, body -> true), token(), Endpoint::hasEvent)
-                .thenApply(Endpoint::hasEvent);
+    CompletableFuture<Boolean> watch(Http.Route route, Request watch) {
+        return http.post(route, watch, token(), Endpoint::hasEvent).thenApply(Endpoint::hasEvent);
+    }
+
+    @Override
+    public CompletableFuture<List<InetAddress>> resolve() {
+        return http.addresses.all();
+    }
+
+    @Override
+    public CompletableFuture<?> identify(InetAddress address, Signal abort) {
+        return http.identify(address, abort);
     }
 
     boolean hasLoggedIn() {
@@ -119,7 +131,11 @@ final class Endpoint {
         long sent = Clock.now();
         return http.post(route, request, authorization, reply -> false).thenApply(reply -> {
             byte[] body = reply.body();
-            Response response = new Response(reply.status(), Json.parse(body), sent);
+            Response response = new Response(reply.status(), Json.parse(body), sent, reply.cluster());
+            if (request.cluster() != null && reply.cluster() != null && !request.cluster().equals(reply.cluster())) {
+                throw new CompletionException(new RetryException("it belongs to cluster " + reply.cluster()
+                        + ", and the session to cluster " + request.cluster(), "wrong_cluster", reply));
+            }
             if (request.isTooLargeFor(response)) {
                 return response;
             }

@@ -12,6 +12,7 @@ import java.util.Deque;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
+import java.util.function.BiConsumer;
 import java.util.function.Predicate;
 import javax.net.ssl.SSLContext;
 
@@ -29,6 +30,8 @@ final class Http {
     private static final long HEAD_START = 30 * Clock.SECOND;
 
     final Addresses addresses;
+    /** Learns the cluster that each response names. */
+    BiConsumer<InetAddress, String> onCluster = (address, cluster) -> { };
 
     private final URI origin;
     private final SSLContext tls;
@@ -84,17 +87,24 @@ final class Http {
             ByteBuffer bytes = encode(request, token);
             Connection connection = connect(address, route.pooled(), request);
             connection.reserved = request.logsIn() ? connection.reserved : request.renews();
-            CompletableFuture<Reply> result = connection.exchange(bytes, enough);
-            Runnable abort = () -> result.completeExceptionally(route.abort().exception());
-            route.abort().add(abort);
-            return result.whenComplete((reply, failure) -> {
-                route.abort().remove(abort);
-                if (failure == null && reply.status() < 500) {
+            return exchange(connection, bytes, enough, route.abort()).whenComplete((reply, failure) -> {
+                if (failure == null && reply.status() < 500 && reply.status() != Response.MISDIRECTED) {
                     keep(connection);
                 } else {
                     connection.close();
                 }
             });
+        });
+    }
+
+    /** Asks an address for its cluster, which {@link #onCluster} gets. It is anonymous, and keeps no connection. */
+    CompletableFuture<Reply> identify(InetAddress address, Signal abort) {
+        Request request = Request.version();
+        return CompletableFuture.completedFuture(address).thenCompose(unused -> {
+            abort.check();
+            Connection connection = connect(address, false, request);
+            return exchange(connection, encode(request, null), reply -> false, abort)
+                    .whenComplete((reply, failure) -> connection.close());
         });
     }
 
@@ -118,12 +128,26 @@ final class Http {
         trim();
     }
 
+    private CompletableFuture<Reply> exchange(Connection connection, ByteBuffer bytes, Predicate<Reply> enough,
+            Signal abort) {
+        CompletableFuture<Reply> result = connection.exchange(bytes, enough);
+        Runnable fail = () -> result.completeExceptionally(abort.exception());
+        abort.add(fail);
+        return result.whenComplete((reply, failure) -> {
+            abort.remove(fail);
+            if (failure == null && reply.cluster() != null) {
+                onCluster.accept(connection.address, reply.cluster());
+            }
+        });
+    }
+
     private ByteBuffer encode(Request request, String token) {
         boolean get = request.body().isEmpty();
         byte[] body = get ? new byte[0] : request.body().toString().getBytes(StandardCharsets.UTF_8);
         byte[] head = ((get ? "GET " : "POST ") + origin.getRawPath() + request.path()
                 + " HTTP/1.1\r\nHost: " + hostHeader(origin)
                 + "\r\nUser-Agent: latchkey-java\r\nContent-Type: application/json\r\nContent-Length: " + body.length
+                + (request.cluster() == null ? "" : "\r\nLatchkey-Cluster: " + request.cluster())
                 + (token == null ? "" : "\r\nAuthorization: " + token) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
         return ByteBuffer.allocate(head.length + body.length).put(head).put(body).flip();
     }

@@ -127,7 +127,8 @@ public final class LatchkeyClient implements AutoCloseable {
     /**
      * Acquires a lock without blocking, calls {@code work} on another thread, and releases the lock when the work's
      * stage completes or the function throws. The future then gets the work's result. If the work succeeded but the
-     * lock was lost or the client was closed, the future fails with {@link LockLostException}.
+     * lock was lost or the client was closed, the future fails with {@link LockLostException}. If the work fails with
+     * {@link UnavailableException}, the future fails with {@link NestedCallException}.
      *
      * <p>Cancelling or completing the future, as {@code orTimeout} does, ends the wait for the lock. Work that has
      * started continues, and keeps the lock until its stage completes.
@@ -159,6 +160,7 @@ public final class LatchkeyClient implements AutoCloseable {
      * @param ttl how long the leadership outlives its last renewal
      * @throws InterruptedException if the calling thread is interrupted, after the task has been stopped
      * @throws LockLostException if the client is closed, and the leadership was lost before the task returned
+     * @throws NestedCallException if the task has thrown {@link UnavailableException}
      * @throws LatchkeyException if the client is closed, or the server rejects the campaign
      */
     public <T, E extends Exception> T lead(String election, String value, Duration ttl, LeaderTask<T, E> task)
@@ -174,8 +176,8 @@ public final class LatchkeyClient implements AutoCloseable {
     /**
      * Campaigns as {@link #lead} does, but in the background. It returns at once.
      *
-     * <p>Without a callback, the client cannot see when the leader's work ends. So {@link #close} leaves the lease to
-     * expire, and only {@link Candidate#close} and {@link Candidate#stepDown} resign.
+     * <p>Without a callback, the client cannot see when the leader's work ends. So after {@link #close} the lease is
+     * still renewed, and only {@link Candidate#close} and {@link Candidate#stepDown} resign.
      */
     public Candidate elect(String election, String value, Duration ttl) {
         return candidate(election, value, ttl, null);
@@ -212,13 +214,13 @@ public final class LatchkeyClient implements AutoCloseable {
      * Fails the calls in progress, and tells every holder to stop, as after a loss. The reason is
      * {@link LockLostException.Reason#CLOSED}. The call works on an interrupted thread, and is idempotent.
      *
-     * <p>The client sees the end of three kinds of work: the stage of {@code withLockAsync}, the task of {@code lead}
-     * and the callbacks of {@code elect}. It renews their leases until they end, and then releases them. This call
-     * waits for that, unless the caller is itself inside such a function, task or callback. It does not wait for one
-     * that has called {@code System.exit}, whose lease is left to expire.
+     * <p>The client renews every grant until it is released or the process ends. The renewals do not keep the JVM
+     * alive.
      *
-     * <p>The lease of any other grant is left to expire, because its work may still run. Closing that grant, or
-     * unlocking its {@link FencedLock}, releases it sooner.
+     * <p>The client sees the end of three kinds of work: the stage of {@code withLockAsync}, the task of {@code lead}
+     * and the callbacks of {@code elect}. This call waits for them and their releases, unless the caller is itself
+     * inside such a function, task or callback. It does not wait for one that has called {@code System.exit}, nor for
+     * any other grant.
      *
      * <p>The call waits for releases for at most the request timeout, and first for each
      * {@link LockOptions#holdAtLeast} that exceeds 365 days.

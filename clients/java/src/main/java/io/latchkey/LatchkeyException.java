@@ -28,6 +28,23 @@ public class LatchkeyException extends RuntimeException {
         return Optional.ofNullable(code);
     }
 
+    /** Returns an exception of the same kind whose message names a lock or an election. */
+    LatchkeyException naming(String subject) {
+        if (getMessage().contains(subject)) {
+            return this;
+        }
+        LatchkeyException named = copy(getMessage() + " (" + subject + ")", code);
+        if (getCause() != null) {
+            named.initCause(getCause());
+        }
+        return named;
+    }
+
+    /** Each subclass that an acquire can throw overrides it. */
+    LatchkeyException copy(String message, String errorCode) {
+        return new LatchkeyException(message, errorCode);
+    }
+
     static LatchkeyException cancelled() {
         return new LatchkeyException("the call was cancelled");
     }

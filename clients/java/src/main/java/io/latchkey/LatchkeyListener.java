@@ -23,10 +23,7 @@ public interface LatchkeyListener {
     default void released(String name, Duration held) {
     }
 
-    /**
-     * A lock was lost, reached its {@linkplain LockOptions#holdAtMost longest hold}, or was left to expire by
-     * {@link LatchkeyClient#close}.
-     */
+    /** A lock was lost, or reached its {@linkplain LockOptions#holdAtMost longest hold}. */
     default void lost(String name, Duration held, LockLostException cause) {
     }
 

@@ -43,4 +43,9 @@ public final class LockLostException extends LatchkeyException {
         return new LockLostException(cause.getMessage(), cause.errorCode().orElse(null),
                 cause instanceof LockLostException lost ? lost.reason : Reason.RELEASED);
     }
+
+    @Override
+    LatchkeyException copy(String message, String errorCode) {
+        return new LockLostException(message, errorCode, reason);
+    }
 }

@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import java.util.Objects;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -23,6 +24,8 @@ final class Login {
     private Credentials standIn;
     /** The result of the first open login to end. */
     private CompletableFuture<Response> shared = CompletableFuture.completedFuture(null);
+    /** The cluster that those logins are for, or null. */
+    private String sharedCluster;
     /** The backoff while a login has no response, as its path may be dead. */
     private long interval;
     private long repeatAt;
@@ -41,11 +44,12 @@ final class Login {
         this.timeout = timeout;
     }
 
-    /** Returns a login that the attempts at all endpoints share, and that outlives them. */
-    CompletableFuture<Response> share(Sender sender, Signal closed) {
+    /** Returns a login that the attempts at all endpoints of a cluster share, and that outlives them. */
+    CompletableFuture<Response> share(Sender sender, String cluster, Signal closed) {
         long now = Clock.now();
-        if (shared.isDone()) {
+        if (shared.isDone() || !Objects.equals(cluster, sharedCluster)) {
             shared = new CompletableFuture<>();
+            sharedCluster = cluster;
             interval = Clock.SECOND;
         } else if (now < repeatAt) {
             return shared;

@@ -52,7 +52,8 @@ final class Nesting {
         }
         Loop.after(delay, () -> {
             if (session.renewer.waits()) {
-                transport.send(Request.inspect(name), session.ended, transport.timeout).whenComplete((response, e) -> {
+                Request inspect = session.own(Request.inspect(name));
+                transport.send(inspect, session.ended, transport.timeout).whenComplete((response, e) -> {
                     if (e != null || !checkQueue(identity, name, session, response.body().path("waiters"))) {
                         watch(identity, name, session, Math.min(2 * delay, Pacing.MAX_PATIENCE));
                     }

@@ -7,4 +7,9 @@ public final class PermissionDeniedException extends LatchkeyException {
     PermissionDeniedException(String message, String code) {
         super(message, code);
     }
+
+    @Override
+    LatchkeyException copy(String message, String errorCode) {
+        return new PermissionDeniedException(message, errorCode);
+    }
 }

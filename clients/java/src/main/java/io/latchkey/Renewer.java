@@ -95,12 +95,12 @@ final class Renewer {
 
     /** Sets the request that renews the lease. The name is that of the lock which it also checks, or null. */
     void renewWith(Request request, String name) {
-        renewal = new Renewal(request, name);
+        renewal = new Renewal(session.own(request), name);
     }
 
     /** Repeats a read as often as the renewal, and reports the name as lost if the result fails the test. */
     void monitor(String name, Request request, Predicate<JsonNode> held) {
-        monitor(name, request.asStep(), held, Pacing.earlier(interval));
+        monitor(name, session.own(request.asStep()), held, Pacing.earlier(interval));
     }
 
     private void monitor(String name, Request request, Predicate<JsonNode> held, long delay) {
@@ -139,7 +139,8 @@ final class Renewer {
         if ("session_not_found".equals(code)) {
             return CompletableFuture.completedFuture(leaseGone(code));
         }
-        return transport.send(Request.renewSession(session.id).asStep(), ended, limit).handle((response, e) -> {
+        Request probe = session.own(Request.renewSession(session.id).asStep());
+        return transport.send(probe, ended, limit).handle((response, e) -> {
             boolean expired = e == null ? response.gone() : remaining() == 0;
             return expired ? leaseGone(code) : session.lost(Reason.TAKEN, detail, code);
         });

@@ -15,6 +15,8 @@ final class Reply {
     private static final int MAX_SIZE = 32 << 20;
     private static final int MAX_HEAD = 64 << 10;
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.[0-9] [1-9][0-9]{2}( .*)?", Pattern.DOTALL);
+    /** Later requests repeat the value. */
+    private static final Pattern CLUSTER_ID = Pattern.compile("[0-9a-z]{1,64}");
 
     private enum Part { STATUS, HEADER, BODY, BODY_UNTIL_CLOSE, CHUNK_SIZE, CHUNK, CHUNK_END, TRAILER, END }
 
@@ -41,6 +43,12 @@ final class Reply {
     /** Returns a header in lower case, or "". The name must be in lower case. */
     String header(String name) {
         return headers.getOrDefault(name, "");
+    }
+
+    /** Returns the ID of the sender's cluster, or null if it names none. */
+    String cluster() {
+        String id = header("latchkey-cluster");
+        return CLUSTER_ID.matcher(id).matches() ? id : null;
     }
 
     /** Reports whether the connection can carry another request. */

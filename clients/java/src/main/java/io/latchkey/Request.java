@@ -12,8 +12,9 @@ import java.util.function.Predicate;
  *
  * @param success tells Latchkey's 200 response from that of another service at the same address
  * @param rank an initial request has nothing to lose, so it queues last and does not wait for a new password
+ * @param cluster the only cluster that may serve it, or null
  */
-record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank) {
+record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank, String cluster) {
     static final String MINIMUM = "hold_at_least_ms";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
@@ -23,6 +24,19 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
 
     Request(String path, ObjectNode body, Predicate<JsonNode> success) {
         this(path, body, success, Window.Rank.INITIAL);
+    }
+
+    Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank) {
+        this(path, body, success, rank, null);
+    }
+
+    /** Only the headers of its response matter. */
+    static Request version() {
+        return new Request("/version", Json.object(), r -> true);
+    }
+
+    static Request watch(ObjectNode body) {
+        return new Request("/v3/watch", body, r -> true);
     }
 
     static Request login(String user, String password) {
@@ -109,7 +123,11 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
     }
 
     Request asStep() {
-        return new Request(path, body, success, Window.Rank.STEP);
+        return new Request(path, body, success, Window.Rank.STEP, cluster);
+    }
+
+    Request in(String id) {
+        return new Request(path, body, success, rank, id);
     }
 
     boolean logsIn() {

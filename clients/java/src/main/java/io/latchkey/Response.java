@@ -7,18 +7,24 @@ import java.util.Set;
  * The response to one attempt.
  *
  * @param sent the {@link Clock} time before the attempt was sent
+ * @param cluster the ID that it has named, or null
  */
-record Response(int status, JsonNode body, long sent) {
+record Response(int status, JsonNode body, long sent, String cluster) {
     static final String WRONG_PASSWORD = "etcdserver: authentication failed";
     static final int CONTENT_TOO_LARGE = 413;
+    static final int MISDIRECTED = 421;
 
-    private static final Set<Integer> RETRYABLE = Set.of(408, 429, 499, 500, 502, 503, 504);
+    private static final Set<Integer> RETRYABLE = Set.of(408, MISDIRECTED, 429, 499, 500, 502, 503, 504);
     /** These depend on the settings of one node or proxy, and say nothing about a lock. */
     private static final Set<String> MISROUTED = Set.of("host_not_allowed", "origin_not_allowed", "certificate_user");
     private static final int RESOURCE_EXHAUSTED = 8;
     /** The gateway reports these with status 400. */
     private static final Set<String> NEEDS_LOGIN =
             Set.of("etcdserver: user name is empty", "etcdserver: revision of auth store is old");
+
+    Response(int status, JsonNode body, long sent) {
+        this(status, body, sent, null);
+    }
 
     String message() {
         return body.path(body.has("error") ? "error" : "message").asText();

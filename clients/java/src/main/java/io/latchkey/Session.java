@@ -1,6 +1,7 @@
 package io.latchkey;
 
 import io.latchkey.LockLostException.Reason;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -26,6 +27,8 @@ final class Session {
     private static final long CHECK_INTERVAL = Clock.SECOND;
 
     final String id;
+    /** The cluster that opened the session, or null if its node named none. */
+    final String cluster;
     final List<String> names;
     final String subject;
     final long ttl;
@@ -43,6 +46,8 @@ final class Session {
     final Signal closed = new Signal();
 
     private final Cleanups cleanups;
+    /** The duration of the request that opened the session. */
+    private final long openedIn;
     /** The names whose queue entries are known to be gone. */
     private final Set<String> taken = ConcurrentHashMap.newKeySet();
     /** The cause of {@link #ended} after a release. */
@@ -68,9 +73,25 @@ final class Session {
         this.subject = subject;
         this.names = names;
         id = opened.require().path("session_id").asText();
+        cluster = opened.cluster();
+        openedIn = Clock.now() - opened.sent();
         ttl = Math.min(TimeUnit.MILLISECONDS.toNanos(opened.body().path("ttl_ms").asLong()), Clock.FOREVER);
         renewer = new Renewer(this, transport, opened.sent());
         outcome.add(() -> stopping.fire(outcome::exception));
+    }
+
+    /** Returns a request that only the session's cluster serves. Every request of the session needs that. */
+    Request own(Request request) {
+        return request.in(cluster);
+    }
+
+    /** Fails unless the client trusts the session's cluster. */
+    CompletableFuture<Void> checkCluster() {
+        CompletableFuture<Void> checked = transport.clusters.admit(cluster, openedIn);
+        if (!checked.isDone()) {
+            ended.add(() -> Loop.execute(() -> checked.completeExceptionally(ended.exception())));
+        }
+        return checked;
     }
 
     long lease() {
@@ -89,7 +110,8 @@ final class Session {
 
     /** Turns a waiter into a holder. If its renewals are overdue, it first waits for one. */
     CompletableFuture<Void> hold(LockOptions.Bounds bounds, long requested) {
-        return renewer.awaitRenewal(Clock.now()).thenRun(() -> {
+        // The wait may have been long, so the cluster is checked again.
+        return checkCluster().thenCompose(unused -> renewer.awaitRenewal(Clock.now())).thenRun(() -> {
             if (checkExpiry()) {
                 throw evicted ? LatchkeyException.closed() : ended.exception();
             }
@@ -117,7 +139,7 @@ final class Session {
             }
         }
         abandon();
-        throw evicted ? LatchkeyException.closed() : stopCause();
+        throw evicted ? LatchkeyException.closed().naming(subject) : stopCause();
     }
 
     /** Returns the block that holds the grant, or null. */
@@ -195,7 +217,12 @@ final class Session {
             return;
         }
         giveUpAt = Long.MAX_VALUE; // equal bounds must not turn the release into a loss
-        endAfterShortestHold(released);
+        long remainder = keepUntil - Clock.now();
+        if (remainder > 0 && received) {
+            ended.unlessWithin(remainder, () -> end(released));
+        } else {
+            end(released);
+        }
         ended.add(() -> Loop.execute(this::revoke));
     }
 
@@ -236,28 +263,24 @@ final class Session {
         synchronized (this) {
             evicted = true;
         }
-        Supplier<LatchkeyException> cause = () -> lost(Reason.CLOSED, "the client was closed");
         if (!received) {
             renewer.failWaiter(LatchkeyException::closed);
             abandon();
             return;
         }
         checkExpiry(); // after a pause, the close is not the cause
-        if (block != null) {
-            stopping.fire(cause);
-        } else if (!closing.fired()) {
-            outcome.fire(cause);
-            endAfterShortestHold(cause);
+        if (stopping.fire(() -> lost(Reason.CLOSED, "the client was closed")) && block == null && !closing.fired()) {
+            warnAfterTtl();
         }
     }
 
-    private void endAfterShortestHold(Supplier<LatchkeyException> cause) {
-        long remainder = keepUntil - Clock.now();
-        if (remainder > 0 && received) {
-            ended.unlessWithin(remainder, () -> end(cause));
-        } else {
-            end(cause);
-        }
+    /** Warns once per TTL about a holder that was told to stop, until it releases. */
+    void warnAfterTtl() {
+        (block == null ? ended : closing).unlessWithin(ttl, () -> {
+            Threads.log(Level.WARNING, "the work under " + subject + " was told to stop, but has not returned"
+                    + (ended.fired() ? "" : "; the client keeps renewing its lease"), null);
+            warnAfterTtl();
+        });
     }
 
     private void revoke() {
@@ -265,7 +288,8 @@ final class Session {
             return; // the transport outlasts every lease
         }
         CompletableFuture<Void> revoked = !received && mayHaveMinimum ? cleanups.run(this)
-                : new Revocation(transport, id, subject, Clock.now() + Math.max(ttl, transport.timeout)).run();
+                : new Revocation(transport, own(Request.closeSession(id)), subject,
+                        Clock.now() + Math.max(ttl, transport.timeout)).run();
         revoked.thenRun(() -> closed.fire(released));
     }
 

@@ -47,7 +47,7 @@ final class Term<T, E extends Exception> {
             throw e;
         }
         if (!awaitResignation()) {
-            throw new LatchkeyException("the leader's task called System.exit");
+            throw new LatchkeyException("the leader's task called System.exit").naming(session.subject);
         }
         return completed;
     }
@@ -58,7 +58,7 @@ final class Term<T, E extends Exception> {
             throw error;
         }
         if (failure != null) {
-            throw (E) failure;
+            throw (E) NestedCallException.disambiguate(failure, session.subject);
         }
         return value;
     }

@@ -1,6 +1,5 @@
 package io.latchkey;
 
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -32,6 +31,7 @@ class Transport {
     final Failover failover = new Failover(this);
     final Window calls = new Window(this);
     final Window renewals = new Window(this);
+    final Clusters clusters;
     /** The one abandoned renewal that may still finish. */
     Future<?> draining = CompletableFuture.completedFuture(null);
     private final List<Endpoint> endpoints;
@@ -44,10 +44,16 @@ class Transport {
         this.timeout = timeout;
         this.refresh = refresh;
         events = new Events<>(listener);
+        clusters = new Clusters(this, List.copyOf(endpoints));
+        endpoints.forEach(endpoint ->
+                endpoint.http.onCluster = (address, cluster) -> clusters.record(endpoint, address, cluster));
         Json.load();
         Threads.retain();
         closed.add(() -> {
-            Loop.execute(() -> endpoints.forEach(Endpoint::close));
+            Loop.execute(() -> {
+                clusters.close();
+                endpoints.forEach(Endpoint::close);
+            });
             Threads.release();
         });
     }
@@ -86,7 +92,7 @@ class Transport {
     }
 
     /** Opens an etcd watch. The result is true at its first event, or false if it ends without one. */
-    CompletableFuture<Boolean> watch(ObjectNode request, Signal abort) {
+    CompletableFuture<Boolean> watch(Request request, Signal abort) {
         int preferred = failover.preferred();
         return endpoint(preferred).watch(new Http.Route(preferred / endpoints.size(), false, abort), request);
     }

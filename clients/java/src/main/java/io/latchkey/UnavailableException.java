@@ -7,4 +7,9 @@ public final class UnavailableException extends LatchkeyException {
     UnavailableException(String message, String code) {
         super(message, code);
     }
+
+    @Override
+    LatchkeyException copy(String message, String errorCode) {
+        return new UnavailableException(message, errorCode);
+    }
 }

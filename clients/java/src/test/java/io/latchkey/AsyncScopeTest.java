@@ -84,7 +84,7 @@ class AsyncScopeTest extends WithServer {
         assertFalse(result.isDone());
         work.complete("done");
         assertInstanceOf(LockLostException.class, failure(result));
-        assertEquals("the client is closed", failure(start(work)).getMessage());
+        assertEquals(closedMessage(), failure(start(work)).getMessage());
     }
 
     private CompletableFuture<String> start(CompletionStage<String> work) {

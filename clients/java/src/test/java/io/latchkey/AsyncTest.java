@@ -37,8 +37,8 @@ class AsyncTest extends WithServer {
         CompletableFuture<Grant> third = client.acquireAsync(name, LONG);
         server.awaitWaiters(name, 1);
         client.close();
-        assertEquals("the client is closed", failure(third).getMessage());
-        assertEquals("the client is closed", failure(client.acquireAsync(name, LONG)).getMessage());
+        assertEquals(closedMessage(), failure(third).getMessage());
+        assertEquals(closedMessage(), failure(client.acquireAsync(name, LONG)).getMessage());
         assertInstanceOf(LockLostException.class, failure(second.get().closeAsync()));
     }
 

@@ -57,7 +57,7 @@ class ClosingTest extends WithServer {
         lock.lock();
         client.close();
         assertEquals(Reason.CLOSED, assertThrows(LockLostException.class, lock::lock).reason());
-        assertEquals("the client is closed", assertThrows(LatchkeyException.class, lock::lock).getMessage());
+        assertEquals(closedMessage(), assertThrows(LatchkeyException.class, lock::lock).getMessage());
         assertEquals(List.of(lock.grant().token()), server.tokens(name, "holders"));
         assertEquals(Reason.CLOSED, assertThrows(LockLostException.class, lock::unlock).reason());
         assertEquals(List.of(), server.tokens(name, "holders"));
@@ -72,18 +72,37 @@ class ClosingTest extends WithServer {
     }
 
     @Test
-    void shortestHoldIsRenewedAndThenLeftToExpire() throws Exception {
+    void closeWaitsForAShortestHoldThatTheClientKeeps() throws Exception {
         Duration minimum = SHORT_TTL.plusSeconds(1);
         try (Link link = new Link(server.port)) {
             link.rejectsMinimum = true;
             long before = Clock.now();
+            Grant grant;
             try (LatchkeyClient own = LatchkeyClient.create(link.address)) {
-                own.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(minimum));
+                grant = own.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(minimum));
             }
             assertTrue(Clock.now() - before >= minimum.toNanos());
             assertFalse(server.tokens(name, "holders").isEmpty());
-            eventually(() -> server.tokens(name, "holders").isEmpty());
+            assertThrows(LockLostException.class, grant::close);
+            assertEquals(List.of(), server.tokens(name, "holders"));
         }
+    }
+
+    @Test
+    void grantIsRenewedUntilItsRelease() throws Exception {
+        BlockingQueue<String> events = new LinkedBlockingQueue<>();
+        LatchkeyClient own = LatchkeyClient.builder(server.address)
+                .listener(new ContractWorker.Printer(event -> events.add(event.split(" ")[0]))).build();
+        Grant grant = own.lock(name, SHORT_TTL.plusSeconds(2));
+        own.close();
+        assertEquals(Reason.CLOSED, assertThrows(LockLostException.class, grant::check).reason());
+        long expiry = grant.session.renewer.expiry();
+        eventually(() -> grant.session.renewer.expiry() > expiry);
+        assertEquals(Reason.CLOSED, assertThrows(LockLostException.class, grant::close).reason());
+        assertEquals(List.of(), server.tokens(name, "holders"));
+        eventually(() -> events.contains("released"));
+        assertFalse(events.contains("lost"));
+        eventually(grant.session.transport.closed::fired);
     }
 
     @Test
@@ -97,7 +116,7 @@ class ClosingTest extends WithServer {
         acquire.get();
         sessions.close();
         CompletableFuture<String> result = AsyncScope.start(acquire, grant -> work);
-        assertEquals("the client is closed",
+        assertEquals(closedMessage(),
                 assertThrows(ExecutionException.class, result::get).getCause().getMessage());
         client.tryLock(name, LONG, Duration.ZERO).orElseThrow().close();
         eventually(transport.closed::fired);

@@ -105,6 +105,7 @@ class ElectionTest extends WithServer {
         watch.putObject("create_request").put("key", Json.encode(name + "/")).put("range_end", Json.encode(name + "0"))
                 .put("start_revision", token);
         Endpoint endpoint = new Endpoint("http://" + server.address, null, null);
-        assertTrue(new Call<>(new Signal(), abort -> endpoint.watch(new Http.Route(0, false, abort), watch)).await());
+        assertTrue(new Call<>(new Signal(), abort -> endpoint.watch(new Http.Route(0, false, abort),
+                Request.watch(watch))).await());
     }
 }

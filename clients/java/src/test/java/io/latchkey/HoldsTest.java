@@ -80,10 +80,11 @@ class HoldsTest extends WithServer {
     @Test
     void termsAndSetsHaveEvents() throws Exception {
         client.lead(name, "", Duration.ofMinutes(1), term -> 0);
-        client.lockAll(List.of(name + "a", name + "b"), LONG);
+        Grant set = client.lockAll(List.of(name + "a", name + "b"), LONG);
         client.tryLock(name + "a", LONG, Duration.ZERO);
-        expect("acquired x", "released x", "acquired xa", "acquired xb", "acquire_failed xa", "lost xa closed",
-                "lost xb closed");
+        set.close();
+        expect("acquired x", "released x", "acquired xa", "acquired xb", "acquire_failed xa", "released xa",
+                "released xb");
     }
 
     @Test

@@ -114,7 +114,7 @@ class LocksTest extends WithServer {
         client.close();
         assertTrue(Thread.interrupted());
         assertEquals(List.of(grant.token()), server.tokens(name, "holders"));
-        assertEquals("the client is closed", waiter.failure(LatchkeyException.class).getMessage());
+        assertEquals(closedMessage(), waiter.failure(LatchkeyException.class).getMessage());
         assertTrue(assertThrows(LockLostException.class, grant::close).getMessage().contains("client was closed"));
         assertEquals(List.of(), server.tokens(name, "holders"));
         assertThrows(LatchkeyException.class, () -> client.lock(name, LONG));

@@ -3,6 +3,7 @@ package io.latchkey;
 import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -105,12 +106,13 @@ class MinimumHoldTest extends WithServer {
         try (Link link = new Link(server.port); LatchkeyClient own = LatchkeyClient.create(link.address)) {
             link.rejectsMinimum = true;
             Grant kept = own.lock(name, LockOptions.ttl(SHORT_TTL).holdAtLeast(Duration.ofSeconds(50)));
-            own.lock(name + "other", SHORT_TTL);
+            Grant other = own.lock(name + "other", LONG);
             Job<Grant> waiter = Job.start(() -> own.lock(name, HOUR));
             server.awaitWaiters(name, 1);
             Job<Object> closing = Job.start(Executors.callable(own::close));
             waiter.failure(LatchkeyException.class);
             server.awaitWaiters(name, 0);
+            assertThrows(LockLostException.class, other::close);
             client.lock(name + "other", LONG).close();
             assertFalse(closing.task().isDone());
             assertEquals(List.of(kept.token()), server.tokens(name, "holders"));

@@ -34,6 +34,22 @@ class ShutdownTest extends WithServer {
         }
     }
 
+    @Test
+    void renewalsOfAClosedClientDoNotKeepTheProcessAlive() throws Exception {
+        Jvm.run(List.of(Jvm.JAVA, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"),
+                Leaking.class.getName(), server.address, name));
+        assertEquals(1, server.tokens(name, "holders").size());
+    }
+
+    static final class Leaking {
+        /** Takes an endpoint and a name. */
+        public static void main(String[] args) throws Exception {
+            try (LatchkeyClient client = LatchkeyClient.create(args[0])) {
+                client.lock(args[1], Duration.ofMinutes(2));
+            }
+        }
+    }
+
     static final class Exiting {
         /** Takes an endpoint, a name, and the hook's action for a leader or "async" for a holder. */
         public static void main(String[] args) throws Exception {

@@ -26,6 +26,10 @@ abstract class WithServer {
         name = test.getTestMethod().orElseThrow().getName();
     }
 
+    String closedMessage() {
+        return "the client is closed (lock \"" + name + "\")";
+    }
+
     @AfterEach
     void disconnect() {
         client.close();
