@@ -103,10 +103,10 @@ class Proxy:
         threading.Thread(target=self.accept, daemon=True).start()
 
     def accept(self):
-        host, port = self.target.split(":")
         with contextlib.suppress(OSError):
             while True:
                 client = self.listener.accept()[0]
+                host, port = self.target.split(":")
                 server = socket.create_connection((host, int(port)))
                 self.sockets += [client, server]
                 lose = threading.Event()

@@ -217,13 +217,15 @@ def test_wait_for_a_minimum_keeps_nothing_else(server, strict_node, client, name
     with ThreadPoolExecutor() as pool, client.lock(name + "-busy"):
         closing = latchkey.Client(strict_node)
         kept = closing.acquire(name, ttl=600, hold_at_least=PATIENCE)
-        closing.acquire(name + "-other", ttl=2)
-        closing.elect(name + "-election", ttl=2).wait_leader(PATIENCE)
+        other, candidate = closing.acquire(name + "-other"), closing.elect(name + "-election")
+        candidate.wait_leader(PATIENCE)
         waiter = pool.submit(closing.acquire, name + "-busy", ttl=600)
         server.await_waiters(name + "-busy", 1)
         closed = pool.submit(closing.close)
         assert "closed" in str(waiter.exception(PATIENCE))
         server.await_waiters(name + "-busy", 0)
-        eventually(lambda: not server.tokens(name + "-other") + server.tokens(name + "-election"))
+        other.release()
+        candidate.close()
+        assert server.tokens(name + "-other") + server.tokens(name + "-election") == []
         assert not closed.done()
         server.force_release(name, kept.token)

@@ -72,21 +72,52 @@ def test_close_gives_up_without_an_exception(server, name, caplog):
 
 
 @pytest.mark.parametrize("form", ["grant", "candidate"])
-def test_holder_without_a_block_is_left_to_expire(server, name, listener, form):
+def test_holder_without_a_block_is_renewed_until_its_release(server, name, listener, form):
     with latchkey.Client(server.address, listener=listener) as client:
         if form == "grant":
-            release = client.acquire(name, ttl=600).release
+            holder = client.acquire(name, ttl=600)
+            release = holder.release
         else:
-            candidate = client.elect(name, ttl=600)
-            candidate.wait_leader(PATIENCE)
-            release = candidate.close
-    assert server.tokens(name)
+            holder = client.elect(name, ttl=600)
+            holder.wait_leader(PATIENCE)
+            release = holder.close
+    assert holder._session.lost().cause == "closed"
+    await_renewals(holder._session)
+    assert (len(server.tokens(name)), kinds(listener)) == (1, ["acquired"])
     release()
-    assert (server.tokens(name), kinds(listener)) == ([], ["acquired", "lost"])
-    assert listener.lost.call_args.args[2].cause == "closed"
+    assert server.tokens(name) == []
+    eventually(lambda: kinds(listener) == ["acquired", "released"])
 
 
-def test_maximum_applies_to_a_grant_that_is_left_to_expire(server, name):
+@pytest.mark.parametrize("closer", ["main thread", "atexit"])
+def test_renewals_continue_while_the_interpreter_exits(server, name, closer):
+    program = """
+import atexit, sys, threading, time
+
+def work():
+    grant.wait_lost()
+    until = grant._session.lease.until
+    while grant._session.lease.until < until + 0.1:
+        time.sleep(0.01)
+    grant.release()
+    print("released")
+
+address, name, closer = sys.argv[1:]
+if closer == "atexit":
+    atexit.register(lambda: (client.close(), work()))  # it runs after the package's own handler
+import latchkey
+latchkey._renewer.MAX_RENEWAL_INTERVAL = 0.02
+client = latchkey.Client(address)
+grant, kept = client.acquire(name, ttl=600), client.acquire(name + "-kept", ttl=600)
+if closer == "main thread":
+    threading.Thread(target=work).start()
+    client.close()
+"""
+    assert run_program(program, server.address, name, closer) == ["released"]
+    assert (server.tokens(name), len(server.tokens(name + "-kept"))) == ([], 1)
+
+
+def test_maximum_applies_to_a_grant_of_a_closed_client(server, name):
     with latchkey.Client(server.address) as client:
         client.acquire(name, ttl=600, hold_at_most=2)
     assert server.tokens(name)
@@ -181,60 +212,6 @@ def test_call_from_a_task_that_the_block_has_started(server, name):
 
     asyncio.run(main())
     assert server.tokens(name) == []
-
-
-def test_cancelled_block_beside_a_job_of_unknown_origin_is_left_to_expire(server, name, listener):
-    started, finish = threading.Event(), threading.Event()
-
-    async def work(client):
-        async with client.lock(name, ttl=600):
-            loop = asyncio.get_running_loop()
-            await loop.run_in_executor(None, lambda: (started.set(), finish.wait(PATIENCE)))
-
-    async def main():
-        async with latchkey.AsyncClient(server.address, listener=listener) as client:
-            block = asyncio.create_task(work(client))
-            await asyncio.to_thread(started.wait, PATIENCE)
-        finish.set()
-        with pytest.raises(latchkey.LockLost, match="closed"):
-            await block
-
-    asyncio.run(main())
-    assert server.tokens(name)
-    assert kinds(listener) == ["acquired", "lost"]
-
-
-@pytest.mark.parametrize("interruption", ["close", "cancel", "timeout"])
-def test_interrupted_block_keeps_its_lock_for_its_thread(server, name, listener, interruption):
-    started, finish = threading.Event(), threading.Event()
-
-    async def work(client, timeout):
-        async with client.lock(name, ttl=600) as grant, timeout:
-            grants.append(grant)
-            await asyncio.to_thread(lambda: (started.set(), finish.wait(PATIENCE)))
-
-    async def main():
-        client, timeout = latchkey.AsyncClient(server.address, listener=listener), asyncio.timeout(None)
-        block = asyncio.create_task(work(client, timeout))
-        await asyncio.to_thread(started.wait, PATIENCE)
-        if interruption == "close":
-            closing = asyncio.create_task(client.close())
-        elif interruption == "cancel":
-            block.cancel()
-        else:
-            timeout.reschedule(0)
-        await asyncio.gather(block, return_exceptions=True)
-        lease = grants[0]._session.lease
-        until = lease.until
-        await asyncio.to_thread(eventually, lambda: lease.until > until + 0.1)
-        assert (grants[0].held, server.tokens(name)) == (False, [grants[0].token])
-        finish.set()
-        assert await (closing if interruption == "close" else client.close())
-        assert server.tokens(name) == []
-
-    grants = []
-    asyncio.run(main())
-    assert kinds(listener) == ["acquired", "released"]
 
 
 def test_cancelled_block_ignores_the_thread_of_another_task(server, name):

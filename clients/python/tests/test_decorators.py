@@ -229,11 +229,6 @@ def test_generator_that_is_collected_on_the_background_thread(server, client, na
     eventually(lambda: not server.tokens(name))
 
 
-def test_generator_expression_is_a_result(server, client, name):
-    items = client.lock(name)(lambda: (len(server.tokens(name)) for _ in range(1)))()
-    assert list(items) == [0]
-
-
 async def coroutine():
     pytest.fail("the body ran")
 
@@ -268,35 +263,43 @@ def test_client_rejects_a_result_that_would_run_later(server, client, name, func
     assert server.tokens(name) == []
 
 
-def test_plain_function_may_return_an_awaitable(server, client, name, caplog):
-    async def send(value):
-        return value
-
+def test_plain_function_may_return_a_task(server, client, name):
     @client.lock(name)
     def start():
-        return asyncio.create_task(send(len(server.tokens(name))))
-
-    @client.lock(name)
-    def prepare(*_):
-        return send(len(server.tokens(name)))
+        return asyncio.create_task(asyncio.sleep(0, len(server.tokens(name))))
 
     async def main():
-        assert (await start(), caplog.text) == (1, "")
-        assert await asyncio.gather(prepare(), prepare()) == [1, 1]
+        assert await start() == 1
 
     asyncio.run(main())
-    assert caplog.text.count("runs without the lock") == 1
 
 
-def test_generator_that_a_plain_function_returns_takes_no_lock(server, client, name):
-    def rows(snapshot):
-        yield snapshot, len(server.tokens(name))
+@pytest.mark.parametrize("form", ["def", "async def", "lead", "async lead"])
+@pytest.mark.parametrize(
+    "make",
+    [generator, async_generator, coroutine, lambda: (pytest.fail("the body ran") for _ in range(1))],
+    ids=["generator", "async generator", "coroutine", "generator expression"],
+)
+def test_result_whose_body_would_run_without_the_lock_is_refused(server, client, name, form, make):
+    def plain(_grant=None):
+        return make()
 
-    @client.lock(name)
-    def read():
-        return rows(len(server.tokens(name)))
+    async def asynchronous(_grant=None):
+        return make()
 
-    assert list(read()) == [(1, 0)]
+    async def lead():
+        async with latchkey.AsyncClient(server.address) as other:
+            await other.lead(name, asynchronous)
+
+    calls = {
+        "def": client.lock(name)(plain),
+        "async def": lambda: asyncio.run(client.lock(name)(asynchronous)()),
+        "lead": lambda: client.lead(name, plain),
+        "async lead": lambda: asyncio.run(lead()),
+    }
+    with pytest.raises(TypeError, match=f"would run after .*{name}"):
+        calls[form]()
+    assert server.tokens(name) == []
 
 
 def test_async_client_awaits_any_awaitable_and_nothing_else(server, name):
@@ -362,7 +365,7 @@ def test_skip_if_busy_warns_that_a_minimum_skips_retries(client, name, caplog):
 
 
 def test_skip_if_busy_passes_on_the_errors_of_the_function(client, name):
-    with pytest.raises(latchkey.NotAcquired):
+    with pytest.raises(latchkey.NestedCallFailed):
         client.skip_if_busy(name)(client.acquire)(name, timeout=0)
 
 

@@ -62,7 +62,7 @@ def test_failure_of_the_function_resigns(client, name):
         def work(_grant, error=error):
             raise error
 
-        with pytest.raises(error):
+        with pytest.raises(latchkey.NestedCallFailed if error is latchkey.Unavailable else error):
             client.lead(name, work, ttl=600)
         assert client.leader(name) is None
 

@@ -235,7 +235,7 @@ async def test_burst_completes_cycles_at_the_pace_of_the_server(model):
 
 @virtual
 async def test_calls_and_probes_share_a_slow_login(model):
-    async def post(endpoint, path, body, token, use):
+    async def post(endpoint, path, body, token, use, cluster):
         if path == LOGIN:
             await model.send(lambda _: 2.5, endpoint)
         return Response(200 if token or path == LOGIN else 401, {"token": "t"}, 0)
@@ -249,7 +249,7 @@ async def test_calls_and_probes_share_a_slow_login(model):
 
 @virtual
 async def test_foreign_endpoint_gets_no_token(model):
-    async def post(endpoint, path, body, token, use):
+    async def post(endpoint, path, body, token, use, cluster):
         if endpoint:
             model.sent.append(token)
             raise Transient

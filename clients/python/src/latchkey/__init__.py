@@ -11,9 +11,11 @@ from ._current import current_grant
 from ._election import Leader
 from ._errors import (
     Deadlock,
+    DifferentClusters,
     Error,
     HoldLimitReached,
     LockLost,
+    NestedCallFailed,
     NotAcquired,
     PermissionDenied,
     RequestError,
@@ -34,6 +36,7 @@ __all__ = [
     "Candidate",
     "Client",
     "Deadlock",
+    "DifferentClusters",
     "Error",
     "Grant",
     "HoldLimitReached",
@@ -42,6 +45,7 @@ __all__ = [
     "Listener",
     "LockLost",
     "LockOptions",
+    "NestedCallFailed",
     "NotAcquired",
     "PermissionDenied",
     "RequestError",

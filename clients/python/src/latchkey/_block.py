@@ -11,12 +11,14 @@ from typing import Any, TypeVar
 from ._caller import Caller
 from ._claim import Claim
 from ._core import BaseClient
-from ._errors import Error
+from ._errors import Error, disambiguate
+from ._flag import Flag
 from ._frames import block_anchor
 from ._grant import AsyncGrant, BaseGrant, Grant, acquire, acquire_async
-from ._pools import running_jobs
-from ._reasons import LOOP_ENDED, THREAD_BUSY
+from ._jobs import Jobs
+from ._reasons import JOBS_UNKNOWN, LOOP_ENDED
 from ._request import LockOptions, LockRequest, Names
+from ._session import Session
 from ._tether import StatementTether, Tether, Tethered, exit_method
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -60,6 +62,7 @@ def lock_call(client: BaseClient, name: Names, options: LockOptions) -> LockCall
 
 class _Block(Tethered):
     _grant: BaseGrant
+    _jobs: Jobs
     _used = False
 
     def __init__(self, client: BaseClient, new_claim: NewClaim) -> None:
@@ -80,20 +83,43 @@ class _Block(Tethered):
         return functools.partial(method, call.name, **call.options)
 
     def _begin(self, grant: BaseGrant, tether: Tether) -> None:
-        self._grant = grant
+        self._grant, self._jobs = grant, tether.jobs
         tether.enter()
+        tether.jobs.begin(grant._session.claim, self._client._settings.endpoints)
         grant._session.confirm_release = grant._session.claim.confirms_release
 
-    def _end(self, waited: bool, error: BaseException | None) -> None:
-        if waited:
+    def _start_leaving(self, error: BaseException | None) -> Flag | None:
+        """Start the release, unless a job may still be working. Return the flag to wait for, if any."""
+        session, jobs = self._grant._session, self._jobs
+        interrupted = error is not None or session.cancelled is True
+        jobs.end(failed=interrupted and not isinstance(error, GeneratorExit))
+        leased = session.lease.remaining()
+        if isinstance(error, GeneratorExit) and session.tether.caller.loop_closed is True:
+            _expire_after(jobs, session, LOOP_ENDED)  # the garbage collector is closing a pending task
+        elif leased and interrupted and not jobs.complete:
+            _expire_after(jobs, session, JOBS_UNKNOWN)
+        elif leased and jobs.pending:
+            confirmed = session.release_after_jobs(succeeded=error is None)
+            return confirmed if error is None and session.engine.can_be_awaited else None
+        elif self._grant._start_release():
+            return session.revoked
+        return None
+
+    def _end(self, awaited: Flag | None, error: BaseException | None) -> None:
+        session = self._grant._session
+        if awaited:
+            self._grant._warn_unconfirmed()
+        if awaited is session.revoked:
             try:
-                self._grant._end_release()
+                session.revoked.get()
             except Error as failure:
                 self._grant._warn_unreleased(failure)
-        session = self._grant._session
-        # The grant of a patched `acquire` can be a mock, whose attributes are all truthy.
-        if error is None and (session.refuted is True or not session.released):
-            raise session.lost()
+        if error is None:
+            # The grant of a patched `acquire` can be a mock, whose attributes are all truthy.
+            if session.refuted is True or not (session.released or session.left_held):
+                raise session.lost()
+        elif (replacement := disambiguate(error, session.claim.label)) is not error:
+            raise replacement from replacement.__cause__
 
 
 class Block(_Block):
@@ -105,15 +131,15 @@ class Block(_Block):
             grant: Grant = override()
             _retether(grant, tether)
         else:
-            grant = acquire(self._client._core, self._new_claim(), tether)
+            grant = acquire(self._client, self._new_claim(), tether)
         self._begin(grant, tether)
         return grant
 
     @exit_method
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
-        if waiting := self._grant._start_release():
-            self._grant._session.revoked.wait()
-        self._end(waiting, error)
+        if awaited := self._start_leaving(error):
+            awaited.wait()
+        self._end(awaited, error)
 
 
 class AsyncBlock(_Block):
@@ -127,7 +153,7 @@ class AsyncBlock(_Block):
             grant: AsyncGrant = await override()
             _retether(grant, tether)
         else:
-            grant = await acquire_async(self._client._core, self._new_claim(), tether)
+            grant = await acquire_async(self._client, self._new_claim(), tether)
         self._begin(grant, tether)
         return grant
 
@@ -136,25 +162,17 @@ class AsyncBlock(_Block):
         # The statement drops this method before it awaits the result, so the release starts here.
         return self._leave(self._start_leaving(error), error)
 
-    def _start_leaving(self, error: BaseException | None) -> bool:
-        """Start the release, unless a thread of an interrupted block may still be working."""
-        session = self._grant._session
-        interrupted = error is not None or session.cancelled is True
-        jobs = running_jobs() if interrupted and session.lease.remaining() else []
-        if isinstance(error, GeneratorExit) and session.tether.caller.loop_closed:
-            session.leave_to_expire(LOOP_ENDED)  # the garbage collector is closing a pending task
-        elif own := [job.future for job in jobs if job.context and session.tether.surrounds(job.context)]:
-            session.release_after(own)
-        elif session.cancelled is True and any(job.context is None for job in jobs):
-            session.leave_to_expire(THREAD_BUSY)
-        else:
-            return self._grant._start_release()
-        return False
+    async def _leave(self, awaited: Flag | None, error: BaseException | None) -> None:
+        if awaited:
+            await awaited.wait_async()
+        self._end(awaited, error)
 
-    async def _leave(self, waiting: bool, error: BaseException | None) -> None:
-        if waiting:
-            await self._grant._session.revoked.wait_async()
-        self._end(waiting, error)
+
+def _expire_after(jobs: Jobs, session: Session, reason: str) -> None:
+    """Renew for the known jobs, and then leave the lease to expire, because other work may still run."""
+    session.tether.extend()
+    session.stop(reason)
+    jobs.then(lambda: session.leave_to_expire(reason))
 
 
 def _retether(grant: BaseGrant, tether: Tether) -> None:
@@ -162,6 +180,6 @@ def _retether(grant: BaseGrant, tether: Tether) -> None:
     tether.grant = weakref.ref(grant)
     session = grant._session
     session.tether = tether
-    if not session.lifetime.remaining():  # a close may have taken it for a grant without a block
+    if not session.lifetime.remaining():  # a close may not have waited for this block
         session.abort()
         raise session.lost()

@@ -11,9 +11,9 @@ from typing import Self
 from ._caller import Caller
 from ._closing import await_stop
 from ._core import Core
-from ._election import CAMPAIGN_PAUSE, Candidacy, is_transient
+from ._election import CAMPAIGN_PAUSE, Candidacy, campaign_pause, is_transient
 from ._engine import log
-from ._errors import Error
+from ._errors import Error, naming
 from ._flag import Flag, Result
 from ._lifetime import clock
 from ._reasons import LOOP_ENDED, LOSSES, RESIGNING
@@ -65,12 +65,15 @@ class BaseCandidate:
     async def _run(self) -> None:
         try:
             while not self._closed:
+                pause = CAMPAIGN_PAUSE
                 try:
-                    await self._serve_term()
+                    with naming(self._claim.label):
+                        await self._serve_term()
                 except Exception as error:
                     self._handle(error)
+                    pause = campaign_pause(error)
                 if not self._closed:
-                    await asyncio.sleep(CAMPAIGN_PAUSE)
+                    await asyncio.sleep(pause)
         finally:
             self._core.candidates.discard(self)
 
@@ -181,7 +184,7 @@ class BaseCandidate:
         if self._engine.inherited:
             raise Error("a child does not inherit a candidate across fork(); call elect in the child")
         if self._closed:
-            raise copy.copy(self.error) or Error(CLOSED)
+            raise copy.copy(self.error) or Error(CLOSED)._naming(self._claim.label)
 
     def _log_callback_failure(self) -> None:
         log.exception("the on_change callback of election %r failed", self.name)

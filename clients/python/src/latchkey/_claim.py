@@ -2,7 +2,7 @@
 
 import abc
 import math
-from typing import SupportsFloat
+from typing import NamedTuple, SupportsFloat
 
 from ._calls import Rank
 from ._errors import LockLost
@@ -11,6 +11,13 @@ from ._responses import RENEW_SESSION, Response
 from ._transport import Transport
 
 Tokens = dict[str, int]  # fencing tokens by name
+
+
+class SessionId(NamedTuple):
+    """Identifies a session. All its requests name its cluster, so that no other one serves them."""
+
+    id: str
+    cluster: str | None  # None if the node that opened it has named none
 
 
 class Claim(abc.ABC):
@@ -33,19 +40,20 @@ class Claim(abc.ABC):
         self.label = label  # for messages
 
     @abc.abstractmethod
-    async def acquire(self, transport: Transport, session_id: str) -> Tokens:
+    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
         """Return when the session holds the claim."""
 
     @abc.abstractmethod
     async def renew(
-        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
     ) -> float:
         """Renew the lease, and return when the renewal was sent. Raise LockLost if the name was lost."""
 
 
-async def renew_session(transport: Transport, session_id: str, lease: Lease, rank: Rank) -> float:
+async def renew_session(transport: Transport, session: SessionId, lease: Lease, rank: Rank) -> float:
     """Like `Claim.renew`, for the lease alone."""
-    return renewal_time(await transport.renew(RENEW_SESSION, {"session_id": session_id}, lease, rank))
+    body = {"session_id": session.id}
+    return renewal_time(await transport.renew(RENEW_SESSION, body, lease, rank, session.cluster))
 
 
 def renewal_time(response: Response) -> float:

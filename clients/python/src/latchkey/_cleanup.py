@@ -4,7 +4,7 @@ import asyncio
 import itertools
 
 from ._calls import Rank
-from ._claim import Claim
+from ._claim import Claim, SessionId
 from ._errors import PermissionDenied, Unavailable
 from ._keys import hold_keys
 from ._lifetime import clock
@@ -23,9 +23,9 @@ class Cleanups:
         self._pending: dict[asyncio.Task[None], Claim] = {}
         self._closed = False
 
-    def start(self, claim: Claim, session_id: str) -> asyncio.Task[None]:
+    def start(self, claim: Claim, session: SessionId) -> asyncio.Task[None]:
         """Close a session and delete its hold keys. It outlasts any outage, as the hold keys do."""
-        task = self._transport.engine.spawn(self._retry(claim, session_id))
+        task = self._transport.engine.spawn(self._retry(claim, session))
         self._pending[task] = claim
         task.add_done_callback(self._finished)
         return task
@@ -52,20 +52,20 @@ class Cleanups:
         if self._pending:
             await asyncio.wait(self._pending)
 
-    async def _retry(self, claim: Claim, session_id: str) -> None:
+    async def _retry(self, claim: Claim, session: SessionId) -> None:
         for rank in itertools.chain([Rank.RELEASE], itertools.repeat(Rank.CLEANUP)):
             try:
-                return await self._lift(claim, session_id, rank)
+                return await self._lift(claim, session, rank)
             except (Unavailable, PermissionDenied) as error:
                 if self._closed or (isinstance(error, PermissionDenied) and not error._transient):
                     raise
             await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
 
-    async def _lift(self, claim: Claim, session_id: str, rank: Rank) -> None:
+    async def _lift(self, claim: Claim, session: SessionId, rank: Rank) -> None:
         # A closed session starts no further minimum.
-        await self._transport.fetch(CLOSE_SESSION, {"session_id": session_id}, rank)
+        await self._transport.fetch(CLOSE_SESSION, {"session_id": session.id}, rank, session.cluster)
         for name in claim.names:
-            await self._transport.fetch(DELETE_RANGE, hold_keys(name, session_id), rank)
+            await self._transport.fetch(DELETE_RANGE, hold_keys(name, session.id), rank, session.cluster)
 
     def _finished(self, task: asyncio.Task[None]) -> None:
         claim = self._pending.pop(task)

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections.abc import Collection
 
+from ._lifetime import clock
 from ._session import Session
 from ._tether import Closer
 
@@ -35,6 +36,10 @@ async def await_stop(sessions: Collection[Session], closer: Closer) -> bool:
 
 async def await_settled(sessions: Collection[Session]) -> None:
     for session in sessions:
-        await session.settled.wait_async()
+        if session.tokens and not session.tether.is_block and not session.closing:
+            # Its holder is often the caller, so only a minimum that the client keeps is awaited.
+            await session.settled.wait_async_for(session.keep_until - clock())
+        else:
+            await session.settled.wait_async()
         if session.revokes:
             await session.revoked.wait_async()

@@ -18,6 +18,7 @@ import h11
 from ._endpoint import Endpoint
 from ._engine import Engine
 from ._resolver import Address, Resolver
+from ._responses import VERSION
 from ._timers import Alarm
 from ._tls import Channel, ContextSource
 from ._workers import Offload
@@ -38,6 +39,9 @@ _NEUTRAL = rb"(?:(?!content-length:|transfer-encoding:|connection:(?! keep-alive
 _USUAL_HEAD = re.compile(
     rb"HTTP/1\.1 200 OK\r\n(?i:%scontent-length: ([0-9]{1,8})\r\n%s)\r\n" % (_NEUTRAL, _NEUTRAL)
 )
+_CLUSTER_HEADER = re.compile(rb"\r\nlatchkey-cluster: *([ -~]*?) *\r", re.IGNORECASE)
+# Later requests repeat the value.
+_CLUSTER_ID = re.compile(rb"[0-9A-Za-z]{1,64}")
 
 # All connections read into it. asyncio would allocate 256 KiB for each read, which takes three system calls.
 _input = memoryview(bytearray(64 << 10))
@@ -55,7 +59,8 @@ class Use(enum.Flag):
 class Connection(asyncio.BufferedProtocol):
     """Carries one request at a time. All its failures are OSErrors."""
 
-    def __init__(self, engine: Engine, endpoint: Endpoint, raw: socket.socket) -> None:
+    def __init__(self, engine: Engine, endpoint: Endpoint, address: Address, raw: socket.socket) -> None:
+        self.address = address
         self._engine, self._prefix, self._raw = engine, endpoint.prefix, raw
         self._headers = f"Host: {endpoint.authority}\r\nContent-Type: application/json\r\n"
         self._awaits_head = False
@@ -72,6 +77,7 @@ class Connection(asyncio.BufferedProtocol):
         self._received = 0
         self.closed = False
         self.retry_after = b""  # that header of the latest response
+        self.cluster: str | None = None  # the ID that the latest response has named
         self.idle_since: float | None = None  # by the loop's clock; None while it is in use
 
     def connection_made(self, transport: Any) -> None:
@@ -123,16 +129,19 @@ class Connection(asyncio.BufferedProtocol):
             while not self._unparsed:
                 await self._await_data()
 
-    async def send(self, path: str, body: bytes, token: str | None) -> int:
-        """Send a POST request, and return the status of its response.
+    async def send(self, path: str, body: bytes, token: str | None, cluster: str | None) -> int:
+        """Send a POST request, or a GET request if the body is empty. Return the status of its response.
 
-        Nothing needs escaping: the endpoint's parser and the check of a login's response have validated it.
+        Nothing needs escaping: the endpoint's parser and the checks of earlier responses have validated it.
         """
         if self.closed:
             raise ConnectionError(self._failure)
         self._received, self._awaits_head, self._http, self._body = 0, True, None, None
         headers = f"{self._headers}Authorization: {token}\r\n" if token else self._headers
-        head = f"POST {self._prefix}{path} HTTP/1.1\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
+        if cluster:
+            headers += f"Latchkey-Cluster: {cluster}\r\n"
+        method = "POST" if body else "GET"
+        head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{headers}Content-Length: {len(body)}\r\n\r\n"
         self._write(head.encode() + body)
         return await self._read_head()
 
@@ -172,13 +181,17 @@ class Connection(asyncio.BufferedProtocol):
             usual = _USUAL_HEAD.match(self._unparsed, 0, MAX_HEAD_BYTES)
             if usual and usual.end() + int(usual[1]) == len(self._unparsed):
                 self._body = bytes(self._unparsed[usual.end() :])
+                named = _CLUSTER_HEADER.search(self._unparsed, 0, usual.end())
+                self.cluster = _cluster_id(named[1]) if named else None
                 self._unparsed.clear()
                 self._awaits_head, self.retry_after = False, b""
                 return 200
             self._http, self._before_chunk = _new_parser(), False
         while not isinstance(event := await self._next_event(self._http), h11.Response):
             pass
-        self._awaits_head, self.retry_after = False, dict(event.headers).get(b"retry-after", b"")
+        headers = dict(event.headers)
+        self._awaits_head, self.retry_after = False, headers.get(b"retry-after", b"")
+        self.cluster = _cluster_id(headers.get(b"latchkey-cluster", b""))
         return event.status_code
 
     async def _next_event(self, http: h11.Connection) -> object:
@@ -226,6 +239,10 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(self._channel.encrypt(data) if self._channel else data)
 
 
+def _cluster_id(header: bytes) -> str | None:
+    return header.decode() if _CLUSTER_ID.fullmatch(header) else None
+
+
 def _new_parser() -> h11.Connection:
     """Return a parser that expects the response to a POST request."""
     http = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
@@ -265,6 +282,15 @@ class Connections:
         vital, spare = Use.VITAL in use, len(self._idle[True]) > 1
         connection = None if Use.FRESH in use else self._take(vital) or self._take(not vital and spare)
         return Loan(self, connection or await self._connect(vital), use)
+
+    async def resolve(self) -> list[Address]:
+        return await self._resolver.resolve()
+
+    async def identify(self, address: Address) -> str | None:
+        """Return the ID of the cluster at an address. The request is anonymous, and keeps no connection."""
+        with contextlib.closing(await self._connect_to(address, False, None)) as connection:
+            await connection.send(VERSION, b"", None, None)
+            return connection.cluster
 
     def take_back(self, connection: Connection, use: Use, error: BaseException | None) -> None:
         idle = self._idle[Use.VITAL in use]
@@ -341,7 +367,7 @@ class Connections:
             if not self._engine.inherited:
                 descriptors.refill()
             raise
-        connection = Connection(self._engine, self._endpoint, raw)
+        connection = Connection(self._engine, self._endpoint, address, raw)
         try:
             await loop.create_connection(lambda: connection, sock=raw)
             if self._tls is not None:

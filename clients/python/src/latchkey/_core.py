@@ -17,9 +17,10 @@ from ._closing import await_settled, await_stop
 from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
 from ._engine import current_engine
-from ._errors import Error
+from ._errors import Error, naming
 from ._flag import Result
 from ._frames import is_running
+from ._jobs import note_wait
 from ._lifetime import clock
 from ._listener import FLUSH_TIMEOUT, Listener, check_listener
 from ._native import ThreadSleeper
@@ -87,6 +88,13 @@ class BaseClient:
             raise Error("a finalizer that runs on the client's background thread cannot send requests")
         return core
 
+    @contextlib.contextmanager
+    def _calling(
+        self, label: str, function: Callable[[Transport], Coroutine[Any, Any, T]]
+    ) -> Iterator[Result[T]]:
+        with naming(label), self._core.calling(function) as result:
+            yield result
+
     def _start_close(self, caller: Callable[[], Caller]) -> Result[bool] | None:
         """Return the result of the close, or None if the caller cannot wait for it."""
         self._closed = True
@@ -103,6 +111,7 @@ class Core:
     def __init__(self, settings: Settings) -> None:
         self.engine = current_engine()
         self.transport = Transport(self.engine, settings)
+        self._endpoints = settings.endpoints
         self._cleanups = Cleanups(self.transport)
         # Only the background thread changes these. Other threads read a copy.
         self.sessions: set[Session] = set()
@@ -116,6 +125,7 @@ class Core:
         """Start a session, and close it if the caller leaves the context by an exception."""
         if isinstance(claim, LockRequest):
             claim.nest_in(self._blocking(claim, tether.caller))
+            note_wait(claim.waits_until_release_of, self._endpoints)
         session = Session(self.transport, self._cleanups, claim, tether, self._forget)
         try:
             self.engine.submit(lambda: self._start(session))
@@ -161,7 +171,8 @@ class Core:
             return await await_stop(sessions, closer)
         finally:
             await self._cleanups.close(deadline)
-            await self.transport.close()
+            self._close_if_unused()
+            await self.transport.events.flush()
 
     async def exit(self) -> None:
         """Close the waiters and candidates. Other holders may work until the process is gone."""
@@ -183,7 +194,7 @@ class Core:
                 "a candidate has not resigned before the exit; its successor waits for the lease"
             )
         await self._cleanups.close(deadline)
-        await self.transport.events.close()
+        await self.transport.events.flush()
 
     def _blocking(self, request: LockRequest, caller: Caller) -> Iterator[Hold]:
         """Yield the caller's locks that nobody else can release. Only the first fetch scans the sessions."""
@@ -210,8 +221,12 @@ class Core:
 
     def _forget(self, session: Session) -> None:
         self.sessions.discard(session)
+        self._close_if_unused()
+
+    def _close_if_unused(self) -> None:
+        """Renewals may need the transport's threads, and an exiting interpreter may refuse new ones."""
         if self._closed and not self.sessions:
-            self.transport.close_idle()
+            self.transport.close()
 
 
 _cores: set[weakref.ref[Core]] = set()

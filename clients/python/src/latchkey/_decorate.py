@@ -14,6 +14,7 @@ from typing import Any, Self
 from ._block import AsyncBlock, Block, NewClaim
 from ._core import BaseClient
 from ._current import providing
+from ._deferred import refuse_deferred
 from ._engine import log
 from ._errors import NotAcquired
 from ._grant import BaseGrant
@@ -51,7 +52,8 @@ class Decorator:
                 async with AsyncBlock(self._client, self._new_claim) as grant:
                     skipping.stop(grant)
                     with Interruption(grant._lookout), providing(grant):
-                        return await function(*args, **kwargs)
+                        result = await function(*args, **kwargs)
+                    return refuse_deferred(function, result, grant._session.claim.label)
 
         return wrapper
 
@@ -61,29 +63,20 @@ class Decorator:
         wraps_async = _wraps(inspect.iscoroutinefunction, function) or _wraps(
             inspect.isasyncgenfunction, function
         )
-        warned = False
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            nonlocal warned
-            result = None
+            result, relocks = None, False
             with _Skipping(self._skip) as skipping, Block(self._client, self._new_claim) as grant:
                 skipping.stop(grant)
                 with providing(grant):
                     result = function(*args, **kwargs)
                 if wraps_generator or wraps_async:
-                    _reject_deferred(function, result, wraps_async)
-            is_generator = inspect.isgenerator(result) and result.__name__ != "<genexpr>"
-            if is_generator and wraps_generator:
-                return self._wrap_generator(lambda: result)()
-            if not warned and (is_generator or inspect.iscoroutine(result) or inspect.isasyncgen(result)):
-                warned = True
-                log.warning(
-                    "%r returned %r, which runs without the lock; to lock it, decorate its function",
-                    function,
-                    result,
-                )
-            return result
+                    _reject_wrapped(function, result, wraps_async, grant._session.claim.label)
+                relocks = wraps_generator and inspect.isgenerator(result) and result.__name__ != "<genexpr>"
+                if not relocks:
+                    refuse_deferred(function, result, grant._session.claim.label)
+            return self._wrap_generator(lambda: result)() if relocks else result
 
         return wrapper
 
@@ -103,7 +96,8 @@ class Decorator:
                         except StopIteration as stop:
                             return stop.value
                         try:
-                            resume, value = generator.send, (yield item)
+                            with grant._session.tether.jobs.suspended():
+                                resume, value = generator.send, (yield item)
                         except GeneratorExit:
                             raise
                         except BaseException as error:
@@ -131,7 +125,8 @@ class Decorator:
                             except StopAsyncIteration:
                                 return
                             try:
-                                resume, value = generator.asend, (yield item)
+                                with grant._session.tether.jobs.suspended():
+                                    resume, value = generator.asend, (yield item)
                             except GeneratorExit:
                                 raise
                             except BaseException as error:
@@ -190,7 +185,7 @@ def _wraps(kind: Callable[[object], bool], function: Function) -> bool:
     return any(_is(kind, layer) for layer in layers)
 
 
-def _reject_deferred(function: Function, result: object, wraps_async: bool) -> None:
+def _reject_wrapped(function: Function, result: object, wraps_async: bool, label: str) -> None:
     # Locking again for an awaitable would deadlock: the next call blocks the event loop that it needs.
     if wraps_async and (inspect.isawaitable(result) or inspect.isasyncgen(result)):
         if inspect.iscoroutine(result):
@@ -202,4 +197,6 @@ def _reject_deferred(function: Function, result: object, wraps_async: bool) -> N
         remedy = "put the contextlib decorator above the lock"
     else:
         return
-    raise TypeError(f"{function!r} returned {result!r}, which would run after the release; {remedy}")
+    raise TypeError(
+        f"{function!r} returned {result!r}, which would run after the release of {label}; {remedy}"
+    )

@@ -8,8 +8,8 @@ import base64
 from dataclasses import dataclass
 
 from ._calls import Rank
-from ._claim import Claim, Tokens, check_name, renew_session
-from ._errors import Error, LockLost, PermissionDenied, Unavailable
+from ._claim import Claim, SessionId, Tokens, check_name, renew_session
+from ._errors import DifferentClusters, Error, LockLost, PermissionDenied, Unavailable
 from ._keys import all_keys, await_change, encode, entry_key
 from ._pacing import Lease
 from ._responses import RANGE, TXN, Json
@@ -39,7 +39,12 @@ def is_transient(error: Exception) -> bool:
     """Report whether a candidate or an observer retries after the error."""
     if isinstance(error, PermissionDenied):
         return error._transient
-    return isinstance(error, LockLost | Unavailable)
+    return isinstance(error, LockLost | Unavailable | DifferentClusters)  # a restore can mix two clusters
+
+
+def campaign_pause(error: Exception) -> float:
+    """Return the seconds between a failed campaign and the next."""
+    return max(CAMPAIGN_PAUSE, error._pause if isinstance(error, DifferentClusters) else 0)
 
 
 class Candidacy(Claim):
@@ -51,28 +56,28 @@ class Candidacy(Claim):
             raise ValueError(f"value must not start with {ENTRY_PREFIX!r}, which marks the entries of locks")
         self._name, self._value = name, encode(value)
 
-    async def acquire(self, transport: Transport, session_id: str) -> Tokens:
-        own = entry_key(self._name, session_id)
-        token = await self._enter(transport, own, int(session_id, 16))
+    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
+        own = entry_key(self._name, session.id)
+        token = await self._enter(transport, own, session)
         older = {"sort_target": "CREATE", "sort_order": "DESCEND", "max_create_revision": token - 1}
         query = all_keys(self._name) | older | {"limit": 1, "keys_only": True}
         while True:
-            ahead = await _read(transport, query)
+            ahead = await _read(transport, query, session.cluster)
             # The order matters: a key that exists after all older ones have gone is the leader's.
-            if _token(await _read(transport, own)) != token:
+            if _token(await _read(transport, own, session.cluster)) != token:
                 raise self._deleted()
             if not ahead.get("kvs"):
                 return {self._name: token}
-            await await_change(transport, {"key": ahead["kvs"][0]["key"]}, ahead)
+            await await_change(transport, {"key": ahead["kvs"][0]["key"]}, ahead, session.cluster)
 
-    async def _enter(self, transport: Transport, own: Json, lease: int) -> int:
+    async def _enter(self, transport: Transport, own: Json, session: SessionId) -> int:
         """Create the candidate's key unless an earlier attempt has, and return its create revision."""
         request = {
             "compare": [own | {"target": "CREATE", "result": "EQUAL", "create_revision": 0}],
-            "success": [{"request_put": own | {"value": self._value, "lease": str(lease)}}],
+            "success": [{"request_put": own | {"value": self._value, "lease": str(int(session.id, 16))}}],
             "failure": [{"request_range": own}],
         }
-        response = await transport.call(TXN, request)
+        response = await transport.call(TXN, request, Rank.STEP, session.cluster)
         if response.message == "etcdserver: requested lease not found":
             raise self._deleted()
         body = response.success()
@@ -81,11 +86,12 @@ class Candidacy(Claim):
         return _token(body["responses"][0]["response_range"])
 
     async def renew(
-        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
     ) -> float:
-        own = entry_key(self._name, session_id)
-        with transport.engine.spawning([transport.renew(RANGE, own, lease, Rank.HOLDER)]) as (reading,):
-            sent = await renew_session(transport, session_id, lease, Rank.HOLDER)
+        own = entry_key(self._name, session.id)
+        read = transport.renew(RANGE, own, lease, Rank.HOLDER, session.cluster)
+        with transport.engine.spawning([read]) as (reading,):
+            sent = await renew_session(transport, session, lease, Rank.HOLDER)
             if _token((await reading).success()) != token:
                 raise self._deleted()
             return sent
@@ -101,16 +107,17 @@ async def read_leader(transport: Transport, name: str) -> Leader | None:
 async def next_leader(transport: Transport, name: str, seen: list[Leader | None]) -> Leader | None:
     """Return the leader as soon as it is not in `seen`. Retry while the cluster is unavailable."""
     while True:
-        read = await _read(transport, _oldest(name), Rank.STEP if seen else Rank.INITIAL)
+        read = await _read(transport, _oldest(name), None, Rank.STEP if seen else Rank.INITIAL)
         if (leader := _leader(read)) not in seen:
             return leader
-        await await_change(transport, {"key": read["kvs"][0]["key"]} if leader else all_keys(name), read)
+        keys = {"key": read["kvs"][0]["key"]} if leader else all_keys(name)
+        await await_change(transport, keys, read, None)
 
 
-async def _read(transport: Transport, query: Json, rank: Rank = Rank.STEP) -> Json:
+async def _read(transport: Transport, query: Json, cluster: str | None, rank: Rank = Rank.STEP) -> Json:
     while True:
         try:
-            return await transport.fetch(RANGE, query, rank)
+            return await transport.fetch(RANGE, query, rank, cluster)
         except Error as error:
             if not is_transient(error):
                 raise

@@ -1,6 +1,8 @@
 """The exceptions of the package."""
 
-from collections.abc import Sequence
+import contextlib
+import copy
+from collections.abc import Iterator, Sequence
 from typing import Literal, Self
 
 Cause = Literal["expired", "taken", "hold_limit", "closed"]
@@ -15,9 +17,20 @@ class Error(Exception):
         self.code = code
         return self
 
+    def _naming(self, label: str) -> Self:
+        """Return an error whose message names a lock. Several calls may share this one."""
+        if label in str(self):
+            return self
+        named = copy.copy(self)
+        named.args = (f"{self} ({label})",)
+        return named
+
 
 class NotAcquired(Error):
-    """The lock was not acquired within the timeout. `holders` are the client IDs of its holders."""
+    """The lock was not acquired within the timeout, so the call's own block or function has not run.
+
+    `holders` are the client IDs of its holders.
+    """
 
     def __init__(self, message: str, holders: Sequence[str] = ()) -> None:
         super().__init__(message)
@@ -57,6 +70,16 @@ class Unavailable(Error):
     """No endpoint completed the request in time."""
 
 
+class DifferentClusters(Error):
+    """The endpoints belong to different clusters, each of which could grant the same lock."""
+
+    _pause = 0.0  # the seconds after which a campaign tries again
+
+
+class NestedCallFailed(Error):
+    """A block or function has run, and failed with the NotAcquired or Unavailable in `__cause__`."""
+
+
 class RequestError(Error):
     """The server rejected the request with the HTTP status `status`."""
 
@@ -69,3 +92,25 @@ class PermissionDenied(RequestError):
     """The login failed, or the user lacks permission for the lock."""
 
     _transient = False  # whether a login failed after an earlier one had succeeded
+
+
+@contextlib.contextmanager
+def naming(label: str) -> Iterator[None]:
+    """Make the errors of a call name its lock or election."""
+    try:
+        yield
+    except Error as error:
+        if (named := error._naming(label)) is error:
+            raise
+        raise named.with_traceback(error.__traceback__) from error.__cause__
+
+
+def disambiguate(error: BaseException, label: str) -> BaseException:
+    """Replace the errors of a block's body that its caller would take for a failure of its own acquire."""
+    if isinstance(error, NotAcquired | Unavailable):
+        wrapper = NestedCallFailed(f"the work under {label} has started, and failed: {error}")
+        wrapper.__cause__ = error
+        return wrapper
+    if isinstance(error, BaseExceptionGroup) and error.subgroup((NotAcquired, Unavailable)):
+        return error.derive([disambiguate(member, label) for member in error.exceptions])
+    return error

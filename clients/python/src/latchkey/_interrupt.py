@@ -43,9 +43,10 @@ class Interruption:
         self.__exit__(None, error, None)
 
     def _on_end(self) -> None:
+        session = self._session
         # The task has already left an abandoned block.
-        if not self._session.released and self._session.closing != ABANDONED:
-            self._session.cancelled = True
+        if not (session.released or session.left_held) and session.closing != ABANDONED:
+            session.cancelled = True
             self._schedule()
 
     def _schedule(self) -> None:

@@ -35,13 +35,16 @@ def all_keys(name: str) -> Json:
     return {"key": encode(name + "/"), "range_end": encode(name + "0")}
 
 
-async def await_change(transport: Transport, keys: Json, read: Json) -> None:
+async def await_change(transport: Transport, keys: Json, read: Json, cluster: str | None) -> None:
     """Return when the keys may have changed after a read, and after a few seconds at the latest."""
     began, patience = clock(), max(POLL_INTERVAL, transport.pacing.patience)
     request = {"create_request": keys | {"start_revision": int(read["header"]["revision"]) + 1}}
     if transport.engine.descriptors.may_block():
         with contextlib.suppress(OSError):  # includes the timeout
-            async with asyncio.timeout(patience) as limit, transport.stream(WATCH, request) as stream:
+            async with (
+                asyncio.timeout(patience) as limit,
+                transport.stream(WATCH, request, cluster) as stream,
+            ):
                 status, connection = stream
                 received = b""
                 while status == 200 and (part := await connection.read()) is not None:

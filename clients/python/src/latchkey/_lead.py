@@ -8,7 +8,8 @@ from typing import TypeVar
 
 from ._block import AsyncBlock, Block, NewClaim
 from ._core import BaseClient
-from ._election import CAMPAIGN_PAUSE, is_transient
+from ._deferred import refuse_deferred
+from ._election import campaign_pause, is_transient
 from ._engine import log
 from ._errors import LockLost
 from ._grant import AsyncGrant, BaseGrant, Grant
@@ -24,16 +25,16 @@ def lead(client: BaseClient, new_claim: NewClaim, function: Callable[[Grant], T]
         grant = None
         try:
             with Block(client, new_claim) as grant:
-                result = function(grant)
-                if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                    raise TypeError(
-                        f"{function!r} returned {result!r}, which would run after the resignation"
-                    )
+                label = grant._session.claim.label
+                result = refuse_deferred(function, function(grant), label)
+                if inspect.isawaitable(result):
+                    raise TypeError(f"{function!r} returned {result!r}, which would outlast {label}")
                 return result
         except Exception as error:
             if not _campaigns_again(client, grant, error):
                 raise
-        time.sleep(CAMPAIGN_PAUSE)
+            pause = campaign_pause(error)
+        time.sleep(pause)
 
 
 async def lead_async(
@@ -44,11 +45,13 @@ async def lead_async(
         try:
             async with AsyncBlock(client, new_claim) as grant:
                 with Interruption(grant._lookout):
-                    return await function(grant)
+                    result = await function(grant)
+                return refuse_deferred(function, result, grant._session.claim.label)
         except Exception as error:
             if not _campaigns_again(client, grant, error):
                 raise
-        await asyncio.sleep(CAMPAIGN_PAUSE)
+            pause = campaign_pause(error)
+        await asyncio.sleep(pause)
 
 
 def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Exception) -> bool:
@@ -58,7 +61,8 @@ def _campaigns_again(client: BaseClient, grant: BaseGrant | None, error: Excepti
     if grant is None:
         again = is_transient(error)
     else:
-        again = not grant._session.released and not grant._session.lifetime.inherited
+        session = grant._session
+        again = not (session.released or session.left_held or session.lifetime.inherited)
     if again and not client._closed:
         log.warning("campaigning again: %s", error, exc_info=None if is_transient(error) else error)
     return again

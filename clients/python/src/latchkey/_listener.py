@@ -97,9 +97,11 @@ class Events:
         """Whether an event is undelivered. Any thread may read it."""
         return self._workers.pending > 0
 
-    async def close(self) -> None:
-        """Wait briefly for the listener, so that a program that exits reports its last release."""
+    def close(self) -> None:
         self._workers.close()
+
+    async def flush(self) -> None:
+        """Wait briefly for the listener, so that a program that exits reports its last release."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FLUSH_TIMEOUT):
                 await self._workers.idle.wait()

@@ -6,6 +6,7 @@ from typing import Any, TypeVar, cast
 
 from ._block import AsyncBlock, Block
 from ._decorate import Decorator
+from ._flag import Flag
 from ._frames import generator_frame
 from ._grant import AsyncGrant
 from ._interrupt import Interruption
@@ -32,17 +33,18 @@ class AsyncLock(AsyncBlock):
         owner = Owner(frame) if frame else None
         grant = await super().__aenter__()
         lookout = grant._lookout
+        self._jobs.owns_context = owner is None
         try:
             self._interruption = GeneratorInterruption(lookout, owner) if owner else Interruption(lookout)
             self._interruption.__enter__()
         except BaseException as error:
             grant._session.abort()
-            await super()._leave(grant._start_release(), error)
+            await super()._leave(self._start_leaving(None), error)
             raise
         return grant
 
-    async def _leave(self, waiting: bool, error: BaseException | None) -> None:
+    async def _leave(self, awaited: Flag | None, error: BaseException | None) -> None:
         try:
-            await super()._leave(waiting, error)
+            await super()._leave(awaited, error)
         finally:
             await self._interruption.leave(error)

@@ -1,4 +1,4 @@
-"""Opens and renews the lease of a session, and explains its loss."""
+"""Opens, renews and revokes the lease of a session, and explains its loss."""
 
 import asyncio
 import contextlib
@@ -7,13 +7,13 @@ import math
 from collections.abc import Callable
 
 from ._calls import Rank
-from ._claim import Claim, Tokens, renew_session
+from ._claim import Claim, SessionId, Tokens, renew_session
 from ._engine import Deferred
 from ._errors import Error, LockLost, Unavailable
 from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
 from ._reasons import LEASE_GONE, TAKEN, UNDIAGNOSED
-from ._responses import OPEN_SESSION, RENEW_SESSION
+from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION
 from ._transport import Transport
 
 # After a quarter of the TTL and an outage of 55%, 15% remain for a renewal to get through.
@@ -40,7 +40,7 @@ class Renewer:
     ) -> None:
         self._transport, self._on_loss = transport, on_loss
         self.claim, self.lifetime, self.lease = claim, lifetime, lease
-        self.id: str | None = None
+        self.session: SessionId | None = None
         self.ttl = claim.ttl  # the server's, once the session is open
         self.tokens: Tokens = {}
         self.loss_code: str | None = None
@@ -79,8 +79,8 @@ class Renewer:
         failure, _ = self._transport.failure_since(self._healthy_at)
         return f"its lease was not renewed in time; last failure: {failure}"
 
-    async def open(self) -> str:
-        """Open the session, and return its ID."""
+    async def open(self) -> tuple[SessionId, float]:
+        """Open the session, and return it with the seconds that its request took."""
         # A repeated attempt opens an extra session, which expires unused.
         request = {"ttl_ms": math.ceil(self.ttl * 1000), "lock_key": self.claim.names[0]}
         response = await self._transport.call(OPEN_SESSION, request, Rank.INITIAL)
@@ -88,10 +88,21 @@ class Renewer:
             # An outage has delayed the response, and used up most of the lease.
             response = await self._transport.call(OPEN_SESSION, request)
         body = response.success()
-        self.id, self.ttl = body["session_id"], body["ttl_ms"] / 1000
+        self.session, self.ttl = SessionId(body["session_id"], response.cluster), body["ttl_ms"] / 1000
         self._extend(response.sent, response.sent)
         self._renewed[self.claim.names[0]] = response.sent
-        return str(self.id)
+        return self.session, clock() - response.sent
+
+    async def close(self, rank: Rank) -> None:
+        if session := self.session:
+            await self._transport.fetch(CLOSE_SESSION, {"session_id": session.id}, rank, session.cluster)
+
+    async def keep_closing(self) -> None:
+        """Spare the next holder the rest of a long TTL after an outage or a denial."""
+        while clock() < self.lease.until:
+            await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
+            with contextlib.suppress(Error):
+                return await self.close(Rank.CLEANUP)
 
     def _extend(self, oldest: float, newest: float) -> None:
         """Any renewal extends the lease, but the holder relies on the oldest of its locks."""
@@ -114,12 +125,12 @@ class Renewer:
                 return
             await asyncio.sleep(min(left, MAX_RENEWAL_INTERVAL))
 
-    def start(self, session_id: str, name: str) -> Deferred:
+    def start(self, session: SessionId, name: str) -> Deferred:
         """Renew the lease through one name, until that is lost or the result is cancelled."""
         delay = self._renewed[name] + RENEWER_DELAY - clock()
-        return Deferred(self._transport.engine, delay, lambda: self._renew(session_id, name))
+        return Deferred(self._transport.engine, delay, lambda: self._renew(session, name))
 
-    async def _renew(self, session_id: str, name: str) -> None:
+    async def _renew(self, session: SessionId, name: str) -> None:
         sent = self._renewed[name]
         await self._await_renewal(sent)
         while True:
@@ -127,11 +138,11 @@ class Renewer:
             lease = Lease(self.ttl, until - clock())
             try:
                 if self.tokens:
-                    sent = await self.claim.renew(self._transport, session_id, lease, name, self.tokens[name])
+                    sent = await self.claim.renew(self._transport, session, lease, name, self.tokens[name])
                 else:
-                    sent = await renew_session(self._transport, session_id, lease, Rank.WAITER)
+                    sent = await renew_session(self._transport, session, lease, Rank.WAITER)
             except LockLost as error:
-                return await self._lose(name, error)
+                return await self._lose(session, name, error)
             except Error as error:
                 # The lease still runs, so only the lifetime decides when to give up.
                 self._transport.record_failure(str(error), error.code)
@@ -142,9 +153,9 @@ class Renewer:
             self._extend(min(self._renewed.values()), sent)
             await self._await_renewal(sent)
 
-    async def _lose(self, name: str, error: LockLost) -> None:
+    async def _lose(self, session: SessionId, name: str, error: LockLost) -> None:
         """Tell the holder to stop. Its other locks are renewed until it releases them."""
-        reason = await self._diagnose(error)
+        reason = await self._diagnose(session, error)
         if self.lease.remaining():
             self.loss_code = error.code
             del self._renewed[name]
@@ -153,14 +164,15 @@ class Renewer:
                 self.lease.end(reason)
         self._on_loss()
 
-    async def _diagnose(self, error: LockLost) -> str:
+    async def _diagnose(self, session: SessionId, error: LockLost) -> str:
         """A rejected renewal does not tell a force-release from the end of the lease."""
         if error.code == "session_not_found" or not self.tokens:
             return LEASE_GONE
         latency = min(2 * self._transport.pacing.latency, MAX_DIAGNOSIS_LATENCY)
         with contextlib.suppress(TimeoutError, Error):
             async with asyncio.timeout(DIAGNOSIS_TIMEOUT + latency):
-                response = await self._transport.call(RENEW_SESSION, {"session_id": self.id}, Rank.RELEASE)
+                body = {"session_id": session.id}
+                response = await self._transport.call(RENEW_SESSION, body, Rank.RELEASE, session.cluster)
             if response.gone:
                 return LEASE_GONE
             response.success()

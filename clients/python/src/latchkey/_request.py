@@ -11,7 +11,7 @@ from typing import SupportsFloat, TypedDict
 
 from ._attempts import MAX_ATTEMPTS
 from ._calls import Rank
-from ._claim import Claim, Tokens, check_name, check_seconds, renewal_time
+from ._claim import Claim, SessionId, Tokens, check_name, check_seconds, renewal_time
 from ._engine import Engine
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import clock
@@ -111,6 +111,15 @@ class LockRequest(Claim):
                 if hold.request.client_id == self.client_id or not (hold.request.named and self.named)
             ]
 
+    def waits_until_release_of(self, held: Claim) -> bool:
+        """Report whether only the end of another claim's hold can end this request's wait."""
+        return (
+            self._timeout in (None, math.inf)
+            and isinstance(held, LockRequest)
+            and not set(self.names).isdisjoint(held.names)
+            and not self._fits_beside([held])
+        )
+
     def _self_deadlock(self) -> Deadlock | None:
         """Return the error if the caller's own locks exclude the request."""
         for name in self.names:
@@ -126,13 +135,14 @@ class LockRequest(Claim):
         permits = self._permits + sum(other._permits for other in others)
         return permits <= self._capacity and all(other._capacity == self._capacity for other in others)
 
-    async def acquire(self, transport: Transport, session_id: str) -> Tokens:
-        body, least = self._body | {"session_id": session_id}, math.ceil(self.hold_at_least * 1000)
+    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
+        body, least = self._body | {"session_id": session.id}, math.ceil(self.hold_at_least * 1000)
         self.may_have_minimum = least > 0
-        response = await self._send(transport, body | {"hold_at_least_ms": least} if least else body)
+        bounded = body | {"hold_at_least_ms": least} if least else body
+        response = await self._send(transport, bounded, session.cluster)
         self.may_have_minimum &= response.status not in (400, 409) and not response.denied
         if response.status == 400 and response.body.get("field") == "hold_at_least_ms":
-            response = await self._send(transport, body)
+            response = await self._send(transport, body, session.cluster)
         if response.status != 200:
             raise self._refusal(response)._with_code(response.code)
         grants = grants_of(response.body)
@@ -145,18 +155,18 @@ class LockRequest(Claim):
         tokens = [grant["fencing_token"] for grant in grants]
         return dict(zip(self.names, tokens, strict=True))
 
-    async def _send(self, transport: Transport, body: Json) -> Response:
+    async def _send(self, transport: Transport, body: Json, cluster: str | None) -> Response:
         if not self._holds:
-            return await self._wait(transport, body)
+            return await self._wait(transport, body, cluster)
         if self._self_deadlock():
             # The caller's own lock may have been force-released.
-            response = await _try_lock(transport, body)
+            response = await _try_lock(transport, body, cluster)
             if response.status != 409:
                 return response
             if deadlock := self._self_deadlock():
                 raise deadlock
         with self._warning_if_nested(transport.engine):
-            return await self._wait(transport, body)
+            return await self._wait(transport, body, cluster)
 
     @contextlib.contextmanager
     def _warning_if_nested(self, engine: Engine) -> Iterator[None]:
@@ -170,22 +180,22 @@ class LockRequest(Claim):
         finally:
             alarm.set(math.inf)
 
-    async def _wait(self, transport: Transport, body: Json) -> Response:
+    async def _wait(self, transport: Transport, body: Json, cluster: str | None) -> Response:
         if (left := self._deadline - clock()) > 0:
             with contextlib.suppress(TimeoutError):
                 with Timeout(transport.engine.timers, left + transport.pacing.patience):
-                    response = await Waiting(transport, body, self._deadline).response()
+                    response = await Waiting(transport, body, self._deadline, cluster).response()
                 if not response.gone or clock() < self._deadline - EARLY_TIMEOUT:
                     return response
         # The response is overdue, or another attempt has timed out and removed the queue entry.
-        return await _try_lock(transport, body)
+        return await _try_lock(transport, body, cluster)
 
     async def renew(
-        self, transport: Transport, session_id: str, lease: Lease, name: str, token: int
+        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
     ) -> float:
         # Renewing a lock renews its session, and also checks that the lock is still held.
         body = {"lock_key": name, "client_id": self.client_id, "fencing_token": token}
-        return renewal_time(await transport.renew(RENEW, body, lease, Rank.HOLDER))
+        return renewal_time(await transport.renew(RENEW, body, lease, Rank.HOLDER, session.cluster))
 
     def _refusal(self, response: Response) -> Error:
         body = response.body
@@ -204,14 +214,14 @@ class LockRequest(Claim):
         return response.error()
 
 
-async def _try_lock(transport: Transport, body: Json) -> Response:
+async def _try_lock(transport: Transport, body: Json, cluster: str | None) -> Response:
     """Get the outcome of a request from any node, without waiting for the lock.
 
     Each attempt that gives up removes the queue entry, so that a concurrent one gets 403. Only the end of the
     session makes that response persist.
     """
     for _ in range(MAX_ATTEMPTS):
-        response = await transport.call(ACQUIRE, body | {"block_time_ms": 0})
+        response = await transport.call(ACQUIRE, body | {"block_time_ms": 0}, Rank.STEP, cluster)
         if not response.gone:
             break
     return response

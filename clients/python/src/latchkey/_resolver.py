@@ -37,6 +37,12 @@ class Resolver:
 
     async def addresses(self) -> list[Address]:
         """Return the addresses. Each call starts with another, so a retry avoids a frozen node."""
+        known = await self.resolve()
+        first = self._turn % len(known)
+        self._turn += 1
+        return known[first:] + known[:first]
+
+    async def resolve(self) -> list[Address]:
         if not self._numeric:
             lookup = self._start_lookup()
             with contextlib.suppress(TimeoutError):
@@ -44,9 +50,7 @@ class Resolver:
                     await lookup.wait_async()
         if not (known := self._known):
             raise OSError(f"cannot resolve {self._host.decode()}: {self._failure}")
-        first = self._turn % len(known)
-        self._turn += 1
-        return known[first:] + known[:first]
+        return known
 
     def _start_lookup(self) -> Flag:
         if self._lookup is None or self._lookup.is_set:

@@ -21,6 +21,7 @@ RANGE = "/v3/kv/range"
 DELETE_RANGE = "/v3/kv/deleterange"
 TXN = "/v3/kv/txn"
 WATCH = "/v3/watch"
+VERSION = "/version"
 
 # etcd's gateway sends these with status 400, and the lock API with 401.
 _LOGIN_ERRORS = ("etcdserver: user name is empty", "etcdserver: revision of auth store is old")
@@ -31,6 +32,7 @@ class Response(NamedTuple):
     status: int
     body: Json
     sent: float  # by clock(), before the attempt was sent
+    cluster: str | None = None  # the ID that it has named
 
     @property
     def message(self) -> str:

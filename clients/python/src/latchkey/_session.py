@@ -11,36 +11,34 @@ import asyncio
 import contextlib
 import copy
 import math
-from collections.abc import Callable, Collection
-from concurrent.futures import Future
+from collections.abc import Callable
 
 from ._calls import Rank
 from ._claim import Claim, Tokens
 from ._cleanup import Cleanups
 from ._engine import Deferred
-from ._errors import Error, HoldLimitReached, LockLost, PermissionDenied, Unavailable
+from ._errors import Error, LockLost, PermissionDenied, Unavailable
 from ._flag import Flag, Result
 from ._lifetime import Lifetime, clock
-from ._pacing import MAX_RETRY_PAUSE, earlier
 from ._reasons import (
     ABANDONED,
-    CAUSES,
     CLOSED,
     FAILED,
     HOLD_LIMIT,
     INTERRUPTED,
+    JOBS_LEFT,
     LOOP_ENDED,
     LOSSES,
     RELEASED,
     STOPS,
     TAKEN,
-    THREAD_BUSY,
+    loss_error,
 )
 from ._renewer import RENEWALS_PER_TTL, Renewer
-from ._responses import CLOSE_SESSION, VALIDATE
 from ._tether import Tether
 from ._timers import Alarm, Timeout
 from ._transport import Transport
+from ._validation import holds_all
 
 # Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
 CHECK_INTERVAL = 1.0
@@ -79,6 +77,7 @@ class Session:
         self.revoked: Result[None] = Result()
         self.closing: str | None = None  # why the lease is to be revoked
         self.released = False  # by the holder, while it still held the lock
+        self.left_held = False  # whether its block has exited while it held the lock, but has left jobs
         self.confirm_release = False  # whether a release first asks the server if the lock is still held
         self.refuted = False  # whether the answer is no, or the lock was lost during `hold_at_least`
         self.unconfirmed: Error | None = None  # why that question has no answer
@@ -89,7 +88,7 @@ class Session:
         self._give_up_at = math.inf  # the end of `hold_at_most`, by clock()
         self._warn_at = math.inf  # the next warning about a holder that does not stop, by clock()
         self._since = clock()  # the start of the wait, and then of the hold
-        self._client_closed = self._expiring = self._aborted = self._revoking = self._started = False
+        self._expiring = self._aborted = self._revoking = self._started = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leaked_checks = 0  # the checks that have found the grant collected
@@ -98,7 +97,7 @@ class Session:
 
     @property
     def id(self) -> str | None:
-        return self._renewer.id
+        return self._renewer.session and self._renewer.session.id
 
     @property
     def ttl(self) -> float:
@@ -135,7 +134,7 @@ class Session:
 
     def leave_to_expire(self, reason: str) -> None:
         """Tell the holder to stop, and end the renewals at `keep_until`. It can still release."""
-        if reason != CLOSED and any(map(self.renews, self.tokens)):
+        if any(map(self.renews, self.tokens)):
             self.engine.warn(f"keeping {self.claim.label} until its lease expires: {reason}")
         self.lifetime.end(reason)
         self._expiring = True
@@ -147,17 +146,20 @@ class Session:
             self.released = True
         self._close(RELEASED)
 
-    def release_after(self, jobs: Collection[Future[object]]) -> None:
-        """Tell the threads of an exited block to stop, and release when their jobs are done."""
+    def release_after_jobs(self, succeeded: bool) -> Flag:
+        """Tell an exited block's jobs to stop, and release after them. The flag is set with its result."""
 
-        def release_if_done(_job: object) -> None:
-            if all(job.done() for job in jobs):
-                self.release()
+        async def finish() -> None:
+            try:
+                if succeeded and self.left_held and self.confirm_release:
+                    await self._confirm()
+            finally:  # an earlier release would look like a force-release
+                self.tether.jobs.then(self.release)
 
+        self.left_held = bool(self.lifetime.remaining())
         self.tether.extend()
-        self.stop(THREAD_BUSY)
-        for job in jobs:
-            job.add_done_callback(release_if_done)
+        self.stop(JOBS_LEFT)
+        return self.engine.run(finish)
 
     def abort(self, reason: str = INTERRUPTED) -> None:
         """Close a session under which no work has started, so that `hold_at_least` does not apply."""
@@ -173,20 +175,13 @@ class Session:
         self._started = True
 
     def client_closed(self) -> None:
-        self._client_closed = True
         self.lifetime.end(CLOSED)
         self._check()
 
     def lost(self) -> LockLost:
         if self.lifetime.inherited:
             return LockLost(f"{self.claim.label} is not held: a child does not inherit it across fork()")
-        reason = self.reason
-        kind = HoldLimitReached if reason == HOLD_LIMIT else LockLost
-        if reason in STOPS and self.tokens:
-            error = kind(f"the holder of {self.claim.label} was told to stop: {reason}")
-        else:
-            error = kind(f"{self.claim.label} is not held: {reason or self._renewer.explain_expiry()}")
-        error.cause = CAUSES.get(reason)
+        error = loss_error(self.claim.label, self.reason, bool(self.tokens), self._renewer.explain_expiry)
         return error._with_code(self._renewer.loss_code)
 
     def start(self) -> None:
@@ -245,6 +240,8 @@ class Session:
         loop_closed = self.tether.caller.loop_closed
         if self.closing or self._expiring:  # read second, because `__exit__` runs before it is dropped
             return
+        if self.tether.extended or self.tether.jobs.pending:  # a job outlives its statement and its loop
+            exit_skipped = loop_closed = False
         if self.tether.grant is None and (exit_skipped or loop_closed):
             self.abort()  # nobody can receive the grant
         elif not self.tokens:
@@ -253,8 +250,6 @@ class Session:
             self.leave_to_expire(LOOP_ENDED)
         elif exit_skipped:
             self._abandon()
-        elif self._client_closed and not self.tether.is_block:
-            self.leave_to_expire(CLOSED)
         elif self.tether.leaked and self.lease.remaining():
             # The collector clears weak references before a finalizer can release.
             self._leaked_checks += 1
@@ -290,8 +285,8 @@ class Session:
             self.ended.set()
             if not self.tokens:
                 self._fail_acquire()
-        awaits_block = self.in_block and not self._expiring and self.reason not in LOSSES
-        if not self.tokens or self._held is not None or awaits_block:
+        awaits_release = not (self.closing or self._expiring) and self.reason not in LOSSES
+        if not self.tokens or self._held is not None or awaits_release:
             return
         self._held = clock() - self._since
         if self.released and self.keep_until and self.reason in LOSSES and self.reason != HOLD_LIMIT:
@@ -305,7 +300,9 @@ class Session:
             self.acquired.fail(self.lost() if self.lifetime.reason else self._renewer.expired_wait())
         name, waited, cause = self.claim.names[0], clock() - self._since, self.acquired.error or self.lost()
         # A copy has no traceback, which would keep the caller's frames alive.
-        error = copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause))
+        error = (copy.copy(cause) if isinstance(cause, Error) else Error(repr(cause)))._naming(
+            self.claim.label
+        )
         self._transport.events.emit(lambda listener: listener.acquire_failed(name, waited, error))
 
     def _report_end(self) -> None:
@@ -320,10 +317,12 @@ class Session:
         first, *others = self.claim.names
         try:
             await self._cleanups.admit(self.claim)
-            session_id = await self._renewer.open()
-            self._tasks.append(self._renewer.start(session_id, first))
+            session, took = await self._renewer.open()
+            self._tasks.append(self._renewer.start(session, first))
             self._check()
-            tokens = await self.claim.acquire(self._transport, session_id)
+            await self._transport.clusters.admit(session.cluster, took)
+            tokens = await self.claim.acquire(self._transport, session)
+            await self._transport.clusters.admit(session.cluster, took)  # the wait may have been long
         except Exception as error:
             if self.lifetime.remaining():  # otherwise the error follows from the end of the lifetime
                 self.acquired.fail(error)
@@ -332,7 +331,7 @@ class Session:
         if self.lifetime.remaining():
             self._begin_hold(tokens)
             for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
-                self._tasks.append(self._renewer.start(session_id, name))
+                self._tasks.append(self._renewer.start(session, name))
             self.acquired.succeed(tokens)
             self._check()
 
@@ -349,8 +348,9 @@ class Session:
 
     def _start_cleanup(self) -> asyncio.Task[None] | None:
         """It must start before the caller can retry, because the retry has to wait for it."""
-        if self.id is not None and self.claim.may_have_minimum and (self._aborted or not self.tokens):
-            return self._cleanups.start(self.claim, self.id)
+        session = self._renewer.session
+        if session and self.claim.may_have_minimum and (self._aborted or not self.tokens):
+            return self._cleanups.start(self.claim, session)
         return None
 
     async def _revoke(self, cleanup: asyncio.Task[None] | None) -> None:
@@ -361,39 +361,32 @@ class Session:
         try:
             with Timeout(self.engine.timers, timeout):
                 if self._confirming:
-                    await self._confirm(timeout / 2)  # the release must get its turn
+                    try:
+                        await self._confirm()
+                    finally:
+                        self._report_end()
                 if cleanup is None:
-                    await self._send_close(Rank.RELEASE)
+                    await self._renewer.close(Rank.RELEASE)
                 else:
                     await asyncio.wait([cleanup])  # it closes the session too, and logs its own failure
         except (TimeoutError, Unavailable):
             self.revoked.fail(self._transport.unavailable(timeout, began))
             if cleanup is None:
-                await self._keep_revoking()
+                await self._renewer.keep_closing()
         except Exception as error:
             self.revoked.fail(error)
             if isinstance(error, PermissionDenied):
-                await self._keep_revoking()
+                await self._renewer.keep_closing()
         self._forget()
         self.revoked.succeed(None)
 
-    async def _keep_revoking(self) -> None:
-        """Spare the next holder the rest of a long TTL after an outage or a denial."""
-        while clock() < self.lease.until:
-            await asyncio.sleep(earlier(MAX_RETRY_PAUSE))
-            with contextlib.suppress(Error):
-                return await self._send_close(Rank.CLEANUP)
-
-    async def _send_close(self, rank: Rank) -> None:
-        if self.id is not None:
-            await self._transport.fetch(CLOSE_SESSION, {"session_id": self.id}, rank)
-
-    async def _confirm(self, timeout: float) -> None:
+    async def _confirm(self) -> None:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
-        began = clock()
+        began, session = clock(), self._renewer.session
+        timeout = self._transport.timeout / 2  # the release must get its turn
         try:
             with Timeout(self.engine.timers, timeout):
-                held = await self._validate_all()
+                held = await holds_all(self._transport, session and session.cluster, self.tokens)
             if not held:
                 if clock() >= self.lifetime.until:
                     raise Error("its lease may have expired since")
@@ -402,19 +395,3 @@ class Session:
             self.unconfirmed = self._transport.unavailable(timeout, began)
         except Error as error:
             self.unconfirmed = error
-        finally:
-            self._report_end()
-
-    async def _validate_all(self) -> bool:
-        """Report whether all locks are held. A stalled response must not hide another lock's loss."""
-        if len(self.tokens) == 1:
-            return await self._validate(self.claim.names[0])
-        with self.engine.spawning(map(self._validate, self.tokens)) as tasks:
-            for task in asyncio.as_completed(tasks):
-                if not await task:
-                    return False
-        return True
-
-    async def _validate(self, name: str) -> bool:
-        request = {"lock_key": name, "fencing_token": self.tokens[name]}
-        return bool((await self._transport.fetch(VALIDATE, request, Rank.RELEASE))["valid"])

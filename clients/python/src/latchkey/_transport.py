@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ._attempts import Refused, StaleLogin, Transient
 from ._calls import MAX_CALLS, Calls, Rank
+from ._clusters import Clusters, Source
 from ._connections import Connection, Connections, Use
 from ._credentials import Callback, Credentials, Login
 from ._endpoint import Endpoint
@@ -47,6 +48,7 @@ class Reply(NamedTuple):
     body: bytes
     retry_after: bytes
     sent: float
+    cluster: str | None
 
 
 def spread(endpoints: Sequence[Endpoint]) -> list[Endpoint]:
@@ -55,7 +57,7 @@ def spread(endpoints: Sequence[Endpoint]) -> list[Endpoint]:
 
 
 class Transport:
-    """Sends idempotent requests to the endpoints of one cluster."""
+    """Sends idempotent requests to the endpoints. If a request names a `cluster`, no other one serves it."""
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
         self.engine = engine
@@ -70,6 +72,7 @@ class Transport:
         endpoints = spread(settings.endpoints)
         self._pools = [Connections(engine, one, settings.tls, self.timeout) for one in endpoints]
         self.endpoints = len(self._pools)
+        self.clusters = Clusters(engine, self._pools)
         self.calls = Calls(engine, self.endpoints, self._fail_over)
         self.pacing = self.calls.pacing
         self._credentials = (
@@ -78,21 +81,21 @@ class Transport:
         self._token: str | None = None  # all nodes accept it
         self._asked: set[int] = set()  # the endpoints that get it; another may be a foreign service
         self._login: asyncio.Future[asyncio.Task[None]] | None = None  # the first of the open logins to end
+        self._login_cluster: str | None = None  # the cluster that those logins are for
         self._login_interval = self._next_login = 0.0
 
-    def close_idle(self) -> None:
-        for pool in self._pools:
-            pool.close_idle()
-
-    async def close(self) -> None:
+    def close(self) -> None:
         """Free the connections and threads. Releases that are being retried can still send requests."""
         for pool in self._pools:
             pool.close()
         if self._credentials is not None:
             self._credentials.close()
-        await self.events.close()
+        self.clusters.close()
+        self.events.close()
 
-    async def call(self, path: str, body: Json, rank: Rank = Rank.STEP) -> Response:
+    async def call(
+        self, path: str, body: Json, rank: Rank = Rank.STEP, cluster: str | None = None
+    ) -> Response:
         """Return the first definite response of any endpoint, or raise Unavailable after the timeout.
 
         The initial request of an operation has nothing to lose, so it does not wait for a new password.
@@ -100,7 +103,7 @@ class Transport:
 
         async def send(endpoint: int, use: Use) -> Response:
             try:
-                return await self.attempt(endpoint, path, body, use)
+                return await self.attempt(endpoint, path, body, use, cluster)
             except StaleLogin as error:
                 if rank is Rank.INITIAL:
                     raise error.denial from None
@@ -113,16 +116,18 @@ class Transport:
         except TimeoutError:
             raise self.unavailable(self.timeout, began) from None
 
-    async def fetch(self, path: str, body: Json, rank: Rank = Rank.STEP) -> Json:
+    async def fetch(self, path: str, body: Json, rank: Rank = Rank.STEP, cluster: str | None = None) -> Json:
         """Like call, but return the body of a successful response and raise RequestError for any other."""
-        return (await self.call(path, body, rank)).success()
+        return (await self.call(path, body, rank, cluster)).success()
 
-    async def renew(self, path: str, body: Json, lease: Lease, rank: Rank) -> Response:
+    async def renew(
+        self, path: str, body: Json, lease: Lease, rank: Rank, cluster: str | None = None
+    ) -> Response:
         """Like call, but without a timeout. A holder is never queued behind calls or waiters."""
 
         async def send(endpoint: int, use: Use) -> Response:
             try:
-                return await self.attempt(endpoint, path, body, use | Use.DRAIN)
+                return await self.attempt(endpoint, path, body, use | Use.DRAIN, cluster)
             except Transient as error:
                 self.report_renewal(Unavailable(str(error))._with_code(error.code))
                 raise
@@ -163,26 +168,29 @@ class Transport:
         return Unavailable(message)._with_code(code)
 
     @contextlib.asynccontextmanager
-    async def stream(self, path: str, body: Json) -> AsyncIterator[tuple[int, Connection]]:
+    async def stream(
+        self, path: str, body: Json, cluster: str | None
+    ) -> AsyncIterator[tuple[int, Connection]]:
         """Send one attempt of a request whose response is a stream. It fails with OSError."""
         pool, token = self._pools[self.calls.preferred], self._token_for(self.calls.preferred)
         self.engine.descriptors.blocking += 1
         try:
             with await pool.borrow(Use.FRESH) as connection:
-                yield await connection.send(path, json.dumps(body).encode(), token), connection
+                yield await connection.send(path, json.dumps(body).encode(), token, cluster), connection
         finally:
             self.engine.descriptors.blocking -= 1
 
-    async def attempt(self, endpoint: int, path: str, body: Json, use: Use) -> Response:
+    async def attempt(self, endpoint: int, path: str, body: Json, use: Use, cluster: str | None) -> Response:
         """Send a request to one endpoint, and log in if necessary. Raise Transient if a retry may succeed."""
         token = self._token_for(endpoint)
-        response = await self._post(endpoint, path, body, token, use)
+        response = await self._post(endpoint, path, body, token, use, cluster)
         if self._credentials is None or not response.needs_login:
             return response
         self._asked.add(endpoint)
         if self._token == token:
-            (await asyncio.shield(self._join_login(endpoint, self._credentials))).result()
-        response = await self._post(endpoint, path, body, self._token, use & ~Use.FRESH)
+            login = self._join_login(endpoint, self._credentials, cluster or response.cluster)
+            (await asyncio.shield(login)).result()
+        response = await self._post(endpoint, path, body, self._token, use & ~Use.FRESH, cluster)
         if response.needs_login:  # users or roles have changed again
             raise self._transient(endpoint, response.message)
         return response
@@ -190,25 +198,27 @@ class Transport:
     def _token_for(self, endpoint: int) -> str | None:
         return self._token if endpoint in self._asked else None
 
-    def _join_login(self, endpoint: int, credentials: Credentials) -> asyncio.Future[asyncio.Task[None]]:
+    def _join_login(
+        self, endpoint: int, credentials: Credentials, cluster: str | None
+    ) -> asyncio.Future[asyncio.Task[None]]:
         """Concurrent requests share their logins, which outlive an attempt that is cancelled."""
-        if self._login is None or self._login.done():
-            self._login = self.engine.loop.create_future()
+        if self._login is None or self._login.done() or self._login_cluster != cluster:
+            self._login, self._login_cluster = self.engine.loop.create_future(), cluster
             self._login_interval, self._next_login = LOGIN_INTERVAL, 0.0
         shared = self._login
         if clock() >= self._next_login:
             self._next_login = max(clock(), credentials.retry_at) + earlier(self._login_interval)
             self._login_interval = min(2 * self._login_interval, MAX_PATIENCE)
-            login = self.engine.spawn(self._log_in(endpoint, credentials))
+            login = self.engine.spawn(self._log_in(endpoint, credentials, cluster))
             login.add_done_callback(lambda _: None if shared.done() else shared.set_result(login))
         return shared
 
-    async def _log_in(self, endpoint: int, credentials: Credentials) -> None:
+    async def _log_in(self, endpoint: int, credentials: Credentials, cluster: str | None) -> None:
         try:
             async with asyncio.timeout(self.timeout):
                 login, current = await credentials.get()
                 body = {"name": login[0], "password": login[1]}
-                response = await self._post(endpoint, LOGIN, body, None, Use.VITAL)
+                response = await self._post(endpoint, LOGIN, body, None, Use.VITAL, cluster)
         except TimeoutError:
             raise self._transient(endpoint, "the login timed out") from None
         except Error as error:
@@ -226,15 +236,22 @@ class Transport:
                 raise StaleLogin(denial) if credentials.can_change else denial
         raise failure
 
-    async def _post(self, endpoint: int, path: str, body: Json, token: str | None, use: Use) -> Response:
+    async def _post(
+        self, endpoint: int, path: str, body: Json, token: str | None, use: Use, cluster: str | None
+    ) -> Response:
         sent, pool = clock(), self._pools[endpoint]
         try:
             with await pool.borrow(use) as connection:
-                status = await connection.send(path, json.dumps(body).encode(), token)
-                raw = await connection.read_all()
+                status = await connection.send(path, json.dumps(body).encode(), token, cluster)
+                raw, named = await connection.read_all(), connection.cluster
+                if named is not None:
+                    self.clusters.record(Source(endpoint, connection.address), named)
+                if cluster is not None and named not in (None, cluster):
+                    text = f"it belongs to cluster {named}, and the session to cluster {cluster}"
+                    raise self._transient(endpoint, text, code="wrong_cluster")
                 try:
                     return self._decode(
-                        endpoint, path, body, Reply(status, raw, connection.retry_after, sent)
+                        endpoint, path, body, Reply(status, raw, connection.retry_after, sent, named)
                     )
                 except Refused as error:
                     # Any other failure closes the connection, so that a retry can reach another address.
@@ -244,23 +261,23 @@ class Transport:
         raise refusal
 
     def _decode(self, endpoint: int, path: str, body: Json, reply: Reply) -> Response:
-        status, raw, retry_after, sent = reply
+        status, raw, retry_after, sent, cluster = reply
         try:
             decoded = json.loads(raw)
         except (ValueError, RecursionError):
             decoded = None
         if status == 200 and isinstance(decoded, dict) and is_genuine(path, body, status, decoded):
-            return Response(status, decoded, sent)
+            return Response(status, decoded, sent, cluster)
         summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
         if status == 413 and path == TXN:  # also from a proxy, or a candidate would retry forever
             return Response(status, {"error": f"the election's value is too large: {summary}"}, sent)
         refusal = retry_after if status == 429 else None
         if not isinstance(decoded, dict):
             raise self._transient(endpoint, summary, refusal)
-        response = Response(status, decoded, sent)
+        response = Response(status, decoded, sent, cluster)
         if response.too_large or response.quota_full:  # final, even with the status of an overload
             return response
-        if status in (429, 500, 502, 503, 504) or "not supported for learner" in response.message:
+        if status in (421, 429, 500, 502, 503, 504) or "not supported for learner" in response.message:
             raise self._transient(endpoint, response.message, refusal, response.code)
         if not is_genuine(path, body, status, decoded):
             raise self._transient(

@@ -38,8 +38,11 @@ VISIT_INTERVAL = 2.0
 class Waiting:
     """Sends one acquire until it has a definite response."""
 
-    def __init__(self, transport: Transport, request: Json, deadline: float) -> None:
+    def __init__(
+        self, transport: Transport, request: Json, deadline: float, cluster: str | None = None
+    ) -> None:
         self._transport, self._request, self._deadline = transport, request, deadline
+        self._cluster = cluster
         self._descriptors = transport.engine.descriptors
         self._attempts = Attempts(transport.engine)
         self._endpoint = transport.calls.preferred
@@ -138,4 +141,6 @@ class Waiting:
 
     async def _attempt(self, endpoint: int, use: Use) -> Response:
         body = self._request | {"block_time_ms": max(0, int((self._deadline - clock()) * 1000))}
-        return await self._transport.attempt(endpoint, ACQUIRE, body | {"keep_position": True}, use)
+        return await self._transport.attempt(
+            endpoint, ACQUIRE, body | {"keep_position": True}, use, self._cluster
+        )
