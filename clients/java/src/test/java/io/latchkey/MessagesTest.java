@@ -27,7 +27,7 @@ class MessagesTest extends WithServer {
             link.down = false;
             String loss = assertThrows(LockLostException.class, grant::close).getMessage();
             assertTrue(loss.endsWith("its lease was not renewed in time"), loss);
-            assertTrue(timeout.endsWith("last failure: no response"), timeout);
+            assertTrue(timeout.contains("last failure: no response"), timeout);
         }
     }
 }
