@@ -91,7 +91,7 @@ class Session:
         self._expiring = self._aborted = self._revoking = self._started = False
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
-        self._leaked_checks = 0  # the checks that have found the grant collected
+        self._leak_warn_at: float | None = None  # when to warn that the grant was collected, by clock()
         self._tasks: list[asyncio.Task[None] | Deferred] = []
         self._alarm = Alarm(self.engine.timers, self._check)
 
@@ -231,7 +231,7 @@ class Session:
             self.settled.set()
 
     def _check_in(self, latest: float) -> float:
-        delay = min(latest, CHECK_INTERVAL if self._leaked_checks == 1 else until_check())
+        delay = min(latest, until_check())
         self._alarm.set(self.engine.loop.time() + delay)
         return delay
 
@@ -252,8 +252,9 @@ class Session:
             self._abandon()
         elif self.tether.leaked and self.lease.remaining():
             # The collector clears weak references before a finalizer can release.
-            self._leaked_checks += 1
-            if self._leaked_checks == 2:
+            self._leak_warn_at = self._leak_warn_at or clock() + CHECK_INTERVAL
+            if clock() >= self._leak_warn_at:
+                self._leak_warn_at = math.inf
                 self.engine.warn(
                     f"the grant of {label} was garbage-collected, but the lock is still held; "
                     "keep the grant and release it, or use a with block"
