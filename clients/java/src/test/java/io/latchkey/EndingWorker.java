@@ -46,6 +46,10 @@ record EndingWorker(LatchkeyClient client, String name, Duration ttl, LockOption
             terminated.countDown();
             try {
                 client.close();
+            } catch (LatchkeyException e) { // it has given up waiting for a block
+                System.err.println(e);
+            }
+            try {
                 worker.join();
             } catch (InterruptedException e) {
                 System.err.println(e);
