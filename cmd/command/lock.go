@@ -136,7 +136,9 @@ func (f *lockFlags) run(ctx context.Context, s Streams) (code int, err error) {
 	defer func() { _ = etcd.Close() }()
 	if len(f.program) > 0 {
 		// The next holder waits for neither the start nor the exit of the job's watchdog.
-		f.job = job.New(job.Options{Daemon: f.daemon})
+		f.job = job.New(job.Options{
+			Daemon: f.daemon, Waiting: func(process string, interrupted bool) { f.explainWait(s, process, interrupted) },
+		})
 		defer f.job.Close()
 	}
 	c := client.New(etcd)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/api/apierr"
 	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -26,6 +27,8 @@ func (f *lockFlags) acquireFailure(ctx context.Context, c *client.Client, err er
 		return 0, reword(err, "the cluster did not accept the request in time") // diagnose adds the refusal
 	case errors.Is(err, client.ErrExpired):
 		return 0, reword(err, "the lease was not renewed in time while waiting for the lock")
+	case status.Convert(err).Message() == apierr.Text(apierr.ErrNoSession):
+		return 0, reword(err, fmt.Sprintf("the lease ended while waiting for lock %q; run the command again", f.name))
 	case errors.As(err, new(*client.DeadlockError)):
 		return exitNotAcquired, err
 	case errors.Is(err, client.ErrOption):

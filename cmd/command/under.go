@@ -24,8 +24,6 @@ const (
 	graceParts = 4
 	// takenGrace caps that time after a force-release, when the next holder may be running already.
 	takenGrace = time.Second
-	// signalDelay is how much later than the program this process may notice a signal that was sent to both.
-	signalDelay = 100 * time.Millisecond
 )
 
 var (
@@ -72,6 +70,15 @@ func (f *lockFlags) runUnder(ctx context.Context, session *client.Session, grant
 	return result.Code, nil
 }
 
+// explainWait tells the user why the lock is still held after the command's exit.
+func (f *lockFlags) explainWait(s Streams, process string, interrupted bool) {
+	remedy := "to leave a daemon running without the lock, pass --daemon"
+	if interrupted {
+		remedy = "press Ctrl-C again to terminate it"
+	}
+	_, _ = fmt.Fprintf(s.Err, "latchkey lock: the command has exited, but lock %q stays held while %s runs; %s\n", f.name, process, remedy)
+}
+
 // fatalSignal returns the signal from which the process must die after run has returned err, or 0. A shell ends a loop
 // or a script only if its child has died from SIGINT.
 func (f *lockFlags) fatalSignal(ctx context.Context, err error) syscall.Signal {
@@ -84,7 +91,7 @@ func (f *lockFlags) fatalSignal(ctx context.Context, err error) syscall.Signal {
 		return 0
 	case err != nil:
 		return 0
-	case cause.Signal == syscall.SIGINT && cause.At.Sub(f.ended) > signalDelay:
+	case cause.Signal == syscall.SIGINT && cause.At.Sub(f.ended) > job.SignalDelay:
 		return cause.Signal // during a slow release, so the program had no chance to handle it
 	}
 	return f.killedBy

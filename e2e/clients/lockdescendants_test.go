@@ -159,6 +159,32 @@ func TestLockCommandStopsEveryDescendantAfterALoss(t *testing.T) {
 	})
 }
 
+func TestLockCommandExplainsAndEndsItsWaitForLeftovers(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		signals []syscall.Signal
+		status  string
+	}{
+		"SIGTERM":      {[]syscall.Signal{syscall.SIGTERM}, "signal: terminated"},
+		"SIGINT twice": {[]syscall.Signal{syscall.SIGINT, syscall.SIGINT}, "signal: interrupt"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			e := startEscapee(t, "", "exit 0")
+			eventually(t, "the explanation", func() bool { return strings.Contains(e.out.String(), "pass --daemon") })
+			for _, s := range tc.signals {
+				toGroup(e.background, s)
+				time.Sleep(time.Second / 2) // the kernel merges pending signals
+			}
+			harness.Within(t, "the holder's exit", harness.LongWait, e.exited)
+			e.wantNoWorker(t)
+			if got := e.ProcessState.String(); got != tc.status {
+				t.Errorf("%s with %q, want %s", got, &e.out, tc.status)
+			}
+		})
+	}
+}
+
 func TestLockCommandLeavesADaemon(t *testing.T) {
 	t.Parallel()
 	e := startEscapee(t, "--daemon", "exit 3")

@@ -11,6 +11,9 @@ import (
 // pollInterval is how often a job checks its deadline, and for processes that are not the caller's children.
 const pollInterval = 50 * time.Millisecond
 
+// SignalDelay is how much later than the program the calling process may notice a signal that was sent to both.
+const SignalDelay = 100 * time.Millisecond
+
 // ErrDeadline means that the job was killed because its time had run out.
 var ErrDeadline = errors.New("job: the deadline has passed")
 
@@ -19,6 +22,9 @@ type Options struct {
 	// Daemon ends the job when the program itself has exited, and leaves its descendants running. It has no effect
 	// once the job has been told to stop.
 	Daemon bool
+	// Waiting, if not nil, is called at most once with a process that keeps the job running long after the program's exit.
+	// interrupted says that a further SIGINT would terminate the job. Only Linux calls it.
+	Waiting func(process string, interrupted bool)
 }
 
 // Job is a program with its descendants.
@@ -40,6 +46,7 @@ type Job interface {
 // Result describes the end of a job.
 type Result struct {
 	// Code is the program's exit status. If a signal has killed the program, it is 128 plus the number of Signal.
+	// On Linux, the same holds for a SIGINT or SIGTERM that has interrupted the job after the program's exit.
 	Code   int
 	Signal syscall.Signal
 	// Err is set if the job was killed without the caller's request.

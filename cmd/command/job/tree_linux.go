@@ -39,8 +39,10 @@ type tree struct {
 	// command is the command's process ID, or 0 before its start.
 	command int
 	exited  bool
-	result  Result
-	origins origins
+	// exitedAt is when the owner learned of the command's exit, and explainAt when explainLeftovers is due.
+	exitedAt, explainAt time.Time
+	result              Result
+	origins             origins
 	// received has the signals that the owner has received.
 	received map[syscall.Signal]bool
 	// suspending is set from a SIGTSTP until the next SIGCONT.
@@ -182,6 +184,7 @@ func (j *tree) supervise(ctx context.Context, signals <-chan os.Signal) {
 		select {
 		case <-tick.C:
 			j.watchdog.extend(j.left)
+			j.explainLeftovers()
 		case <-j.origins.wake(time.Now()):
 		case received := <-signals:
 			s, _ := received.(syscall.Signal)
@@ -229,6 +232,7 @@ func (j *tree) handle(m watchdog.Message) {
 	case watchdog.Exited:
 		result := resultOf(syscall.WaitStatus(m.Value))
 		j.exited, j.result.Code, j.result.Signal = true, result.Code, result.Signal
+		j.exitedAt, j.explainAt = time.Now(), time.Now().Add(explainAfter)
 		if result.Signal != 0 {
 			j.origins.expect(result.Signal, time.Now())
 		}

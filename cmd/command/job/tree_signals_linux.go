@@ -19,6 +19,7 @@ func (j *tree) receive(s syscall.Signal) {
 	case unix.SIGCONT:
 		j.resume()
 	default:
+		j.interruptLeftovers(s)
 		j.received[s] = true
 		j.origins.fromOwner(s, time.Now())
 		if s == unix.SIGTSTP {

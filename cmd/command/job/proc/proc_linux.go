@@ -9,7 +9,8 @@ import (
 
 // Process is a snapshot of a process.
 type Process struct {
-	ID, Parent, Group int
+	ID, Parent, Group, Session int
+	Name                       string
 	// Foreground is the foreground process group of the controlling terminal, or -1 if there is no terminal.
 	Foreground int
 	Stopped    bool
@@ -29,13 +30,15 @@ func directory(pid int) string { return "/proc/" + strconv.Itoa(pid) }
 func Find(pid int) (Process, bool) {
 	stat, _ := os.ReadFile(directory(pid) + "/stat")
 	// The indexes are those of proc_pid_stat(5), counted from the end of the name, which can contain any character.
-	const state, parent, group, foreground, start = 0, 1, 2, 5, 19
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	const state, parent, group, session, foreground, start = 0, 1, 2, 3, 5, 19
+	nameEnd := bytes.LastIndexByte(stat, ')')
+	fields := bytes.Fields(stat[nameEnd+1:])
 	if len(fields) <= start {
 		return Process{}, false
 	}
 	return Process{
-		ID: pid, Parent: number(fields[parent]), Group: number(fields[group]), Foreground: number(fields[foreground]),
+		ID: pid, Parent: number(fields[parent]), Group: number(fields[group]), Session: number(fields[session]),
+		Name: string(stat[bytes.IndexByte(stat, '(')+1 : nameEnd]), Foreground: number(fields[foreground]),
 		Stopped: fields[state][0] == 'T', start: string(fields[start]),
 	}, true
 }
