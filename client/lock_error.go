@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc/status"
 )
@@ -15,7 +16,9 @@ type LockError struct {
 }
 
 // Error implements error.
-func (e *LockError) Error() string { return fmt.Sprintf("lock %q: %v", e.Name, e.Err) }
+func (e *LockError) Error() string {
+	return fmt.Sprintf("lock %q: %s", e.Name, strings.TrimPrefix(e.Err.Error(), "client: "))
+}
 
 // Unwrap returns the cause.
 func (e *LockError) Unwrap() error { return e.Err }
