@@ -57,6 +57,11 @@ def test_inner_outage(client, name):
     assert isinstance(caught.value.__cause__, latchkey.Unavailable)
 
 
+def test_inner_list_of_two_clusters(client, name):
+    with pytest.raises(latchkey.NestedCallFailed), client.lock(name):
+        raise latchkey.DifferentClusters("the endpoints of an inner client")
+
+
 def test_member_of_an_exception_group(server, name, busy):
     async def main():
         async with latchkey.AsyncClient(server.address) as client, client.lock(name):  # noqa: SIM117

@@ -77,7 +77,7 @@ class DifferentClusters(Error):
 
 
 class NestedCallFailed(Error):
-    """A block or function has run, and failed with the NotAcquired or Unavailable in `__cause__`."""
+    """A block or function has run, and failed with the error of an inner acquire, which is `__cause__`."""
 
 
 class RequestError(Error):
@@ -94,6 +94,10 @@ class PermissionDenied(RequestError):
     _transient = False  # whether a login failed after an earlier one had succeeded
 
 
+# The errors after which a caller may assume that its block has not run.
+NOT_RUN = (NotAcquired, Unavailable, DifferentClusters)
+
+
 @contextlib.contextmanager
 def naming(label: str) -> Iterator[None]:
     """Make the errors of a call name its lock or election."""
@@ -107,10 +111,10 @@ def naming(label: str) -> Iterator[None]:
 
 def disambiguate(error: BaseException, label: str) -> BaseException:
     """Replace the errors of a block's body that its caller would take for a failure of its own acquire."""
-    if isinstance(error, NotAcquired | Unavailable):
+    if isinstance(error, NOT_RUN):
         wrapper = NestedCallFailed(f"the work under {label} has started, and failed: {error}")
         wrapper.__cause__ = error
         return wrapper
-    if isinstance(error, BaseExceptionGroup) and error.subgroup((NotAcquired, Unavailable)):
+    if isinstance(error, BaseExceptionGroup) and error.subgroup(NOT_RUN):
         return error.derive([disambiguate(member, label) for member in error.exceptions])
     return error

@@ -157,7 +157,8 @@ class _RunInExecutor:
         if failed := next((jobs for jobs in _blocks.get() if jobs.failed), None):
             label = failed.claim.label
             raise LockLost(
-                f"this task cannot start a job: it was started under {label}, whose block has failed"
+                f"this task cannot start a job: it was started under {label}, whose block has failed; "
+                "to make a task independent of a block, pass context=contextvars.Context() to create_task"
             )
         blocks = _open_blocks()
         # Any other pool may have to pickle the function.

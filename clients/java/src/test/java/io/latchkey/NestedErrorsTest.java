@@ -27,6 +27,13 @@ class NestedErrorsTest extends WithServer {
     }
 
     @Test
+    void innerListOfTwoClustersIsNotTheOuterCalls() {
+        CompletableFuture<Void> outer = client.withLockAsync(name, LONG,
+                grant -> CompletableFuture.failedFuture(new DifferentClustersException("an inner client's endpoints")));
+        assertInstanceOf(NestedCallException.class, assertThrows(ExecutionException.class, outer::get).getCause());
+    }
+
+    @Test
     void errorsNameTheirLock() throws Exception {
         LatchkeyClient down = unreachable();
         List<Executable> calls = List.of(() -> down.lock(name, LONG), () -> down.newLock(name, LONG).tryLock(),
