@@ -29,9 +29,9 @@ var commandLacks = regexp.MustCompile(strings.Join([]string{
 	`^listener`, `^cause_pause$`, // a listener
 	`^lead`, `^elect`, // elections
 	`^hold_at_least_(several|waiter)$`, `^burst`, `^fleet`, // several locks in one process
-	`^password_rotation$`, // a credentials callback
-	`^cause_lost_claim`,   // a process that outlives its failed acquire
-	`^cause_nested$`,      // error types; it passes on its program's exit status
+	`^password_`,        // a credentials callback
+	`^cause_lost_claim`, // a process that outlives its failed acquire
+	`^cause_nested$`,    // error types; it passes on its program's exit status
 	`^grant$`,
 }, "|"))
 

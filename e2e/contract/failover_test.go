@@ -33,6 +33,7 @@ func failoverScenarios() []scenario {
 		{"idle_timeout", idleTimeout},
 		{"wrong_endpoints", wrongEndpoints},
 		{"dead_and_frozen_endpoints", deadAndFrozenEndpoints},
+		{"lost_rejoin", waitersRejoinIsLost},
 	}
 	if testenv.Soak {
 		all = append(all, scenario{"long_wait", longWait})
@@ -103,6 +104,26 @@ func connectionsFail(e *env, endpoints int, fail func(*harness.Link) int) {
 	}
 	e.require(failed > 0, "an open connection")
 	c.survive(shortTTL + expiryLag)
+}
+
+// waitersRejoinIsLost closes a waiter's connection, and never responds to its next acquire. The server keeps its position for 5 s.
+func waitersRejoinIsLost(e *env) {
+	e.relay = new(relay)
+	e.connect(3)
+	c := e.contend(shortTTL)
+	var lost atomic.Bool
+	e.relay.set(func(_ http.ResponseWriter, c *call) bool {
+		if !c.acquires() || lost.Swap(true) {
+			return false
+		}
+		<-c.Context().Done()
+		return true
+	})
+	for _, link := range e.links {
+		link.Reset()
+	}
+	c.survive(shortTTL)
+	e.require(lost.Load(), "a lost acquire")
 }
 
 // idleTimeout puts a load balancer in the way that ends idle connections and requests after 15 s. The TTL

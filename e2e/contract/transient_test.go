@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -25,6 +26,8 @@ func transientScenarios() []scenario {
 		{"password_rotation", passwordRotation},
 		{"revoked_waiter", revokedWaiter},
 		{"lost_login", lostLoginIsRepeated},
+		{"revoked_token", func(e *env) { tokenIsRevoked(e, false) }},
+		{"password_callback_hangs", func(e *env) { tokenIsRevoked(e, true) }},
 	}
 }
 
@@ -93,6 +96,20 @@ func revokedWaiter(e *env) {
 	check(e.T, err)
 	waiter.expect("error")
 	e.awaitQueue(harness.Promptly, blocker)
+}
+
+// tokenIsRevoked makes a holder and a waiter log in again with the same password. If their callbacks hang, the last result stands in.
+func tokenIsRevoked(e *env, callbackHangs bool) {
+	file, store := e.startWithAuth()
+	store("old")
+	c := e.contend(shortTTL, "credentials="+file)
+	if callbackHangs {
+		check(e.T, syscall.Mkfifo(file+".fifo", 0o600))
+		check(e.T, os.Rename(file+".fifo", file))
+	}
+	_, err := e.etcd.UserChangePassword(e.bound(), "worker", "old")
+	check(e.T, err)
+	c.survive(shortTTL + expiryLag)
 }
 
 // lostLoginIsRepeated never responds to the first login.

@@ -21,12 +21,6 @@ def dead():
         yield f"127.0.0.1:{bound.getsockname()[1]}"
 
 
-def test_dead_and_frozen_endpoints_are_skipped(server, dead, proxy, name):
-    proxy.flowing.clear()
-    with latchkey.Client([dead, proxy.address, server.address]) as client, client.lock(name):
-        pass
-
-
 def test_cancelled_renewal_keeps_its_connection(proxy, monkeypatch):
     monkeypatch.setattr("latchkey._pacing.MIN_PATIENCE", PATIENCE)
 

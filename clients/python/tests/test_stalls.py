@@ -1,6 +1,5 @@
 """A request that gets no response delays neither other requests nor a loss notice."""
 
-import itertools
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -107,24 +106,6 @@ def test_locks_of_a_block_are_validated_concurrently(endpoint, name, caplog):
     with latchkey.Client(endpoint.address) as client, client.lock(names):
         pass
     assert "cannot confirm" not in caplog.text
-
-
-def test_lost_login_is_repeated(endpoint, name, stall):
-    logins = itertools.count()
-
-    def log_in(_):
-        if next(logins) == 0:
-            return stall()
-        del endpoint.responses[_responses.RENEW]
-        return 200, {"token": "new"}
-
-    endpoint.responses[_responses.LOGIN] = log_in
-    endpoint.responses[_responses.RENEW] = 401, {"error": "etcdserver: invalid auth token"}
-    with latchkey.Client(endpoint.address, user="worker", password="secret") as client:
-        grant = client.acquire(name, ttl=4)
-        until = grant._session.lifetime.until
-        eventually(lambda: grant._session.lifetime.until > until or not grant.held)
-        assert grant.held
 
 
 def test_timeout_of_a_waiter_whose_attempt_was_lost(endpoint, client, name, stall, monkeypatch):

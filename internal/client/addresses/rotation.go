@@ -17,18 +17,18 @@ import (
 const addressTimeout = 2 * time.Second
 
 // Rotate returns a dialer that starts each connection at the next address of the endpoint's name.
-func Rotate() grpc.DialOption { return RotateAmong(net.DefaultResolver.LookupHost, rand.N(1<<16)) }
+func Rotate() grpc.DialOption { return rotateAmong(net.DefaultResolver.LookupHost, rand.N(1<<16)) }
 
 // Only returns a dialer that connects to one IP address instead of the endpoint's host. With "", it is like Rotate.
 func Only(address string) grpc.DialOption {
 	if address == "" {
 		return Rotate()
 	}
-	return RotateAmong(func(context.Context, string) ([]string, error) { return []string{address}, nil }, 0)
+	return rotateAmong(func(context.Context, string) ([]string, error) { return []string{address}, nil }, 0)
 }
 
-// RotateAmong is like Rotate with another resolver. The first connection starts at the address with the index offset.
-func RotateAmong(lookup func(context.Context, string) ([]string, error), offset int) grpc.DialOption {
+// rotateAmong is like Rotate with another resolver. The first connection starts at the address with the index offset.
+func rotateAmong(lookup func(context.Context, string) ([]string, error), offset int) grpc.DialOption {
 	return grpc.WithContextDialer((&rotation{lookup: lookup, dials: make(map[string]int), offset: offset}).dial)
 }
 
