@@ -105,7 +105,7 @@ func TestLockClientReturnsPermanentErrors(t *testing.T) {
 		etcd := must(clientv3.New(clientv3.Config{Endpoints: l.etcd.Endpoints(), Username: "nobody", Password: "secret", Logger: zap.NewNop()}))
 		defer etcd.Close()
 		c := client.New(etcd)
-		if err := c.Lead(ctx, l.name, "me", time.Hour, never); rpctypes.ErrorDesc(err) != rpctypes.ErrPermissionDenied.Error() {
+		if err := c.Lead(ctx, l.name, "me", time.Hour, never); !errors.Is(err, rpctypes.ErrPermissionDenied) {
 			l.Errorf("Lead without a permission: %v", err)
 		}
 		next, stop := iter.Pull2(c.Observe(ctx, l.name))

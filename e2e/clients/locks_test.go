@@ -463,7 +463,7 @@ func TestLockClientDeadlock(t *testing.T) {
 		w[0].Token <= w[1].Token || w[1].Waited <= 0 {
 		t.Errorf("told %+v", w)
 	}
-	if want := `client: deadlock: "a" waits for "two" behind "b", "b" waits for "one" behind "a"`; err.Error() != want {
+	if want := `lock "two": deadlock: "a" waits for "two" behind "b", "b" waits for "one" behind "a"`; err.Error() != want {
 		t.Errorf("told %q, want %q", err, want)
 	}
 	other.queued(1)
