@@ -38,7 +38,7 @@ var (
 	timedOut   = []error{raft.ErrTimeout, raft.ErrNotLeader, raft.ErrNotApplied, mvcc.ErrReplaced}
 	rejected   = []error{
 		mvcc.ErrKeyNotFound, mvcc.ErrLeaseNotFound, mvcc.ErrEmptyOp, lease.ErrNotFound, lease.ErrExists,
-		ErrNoSpace, router.ErrNoSpace, router.ErrSeveralShards, budget.ErrTooLarge, budget.ErrTooMuchWork, raft.ErrRequestTooLarge,
+		ErrNoSpace, ErrInherited, router.ErrNoSpace, router.ErrSeveralShards, budget.ErrTooLarge, budget.ErrTooMuchWork, raft.ErrRequestTooLarge,
 	}
 )
 

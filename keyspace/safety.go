@@ -87,16 +87,6 @@ func (k *Keyspace) awaitRollbackCheck(ctx context.Context, mode router.Mode, req
 	}
 }
 
-// TokenFloor returns the revision of the last restore or rollback, or 0. No acquire may return a lower token.
-// A migration does not count, because its locks stay valid.
-func (k *Keyspace) TokenFloor() int64 {
-	c := &k.cluster.State().Cluster
-	if k.migrated {
-		return c.Rollback.Revision
-	}
-	return max(c.FirstRevision, c.Rollback.Revision)
-}
-
 // SetAlarm raises or clears an alarm, and returns the alarms that it has changed. The caller must have required the root role.
 func (k *Keyspace) SetAlarm(ctx context.Context, member uint64, a pb.AlarmType, raised bool) ([]*pb.AlarmMember, error) {
 	set := k.cluster.ClearAlarm

@@ -129,6 +129,7 @@ func (k *Keyspace) complete(id auth.Identity, mode router.Mode, w *clientWrite) 
 	}
 	w.held.done(w.Write, outdated(id, w.Err) || Declined(w.Err) != "")
 	attribution{k.usage, id.User}.write(w.Write)
+	k.refuseAdoption(w.Write)
 	switch r := w.Result.(type) {
 	case *pb.PutResponse:
 		r.Header = k.Headers.Fill(r.Header)

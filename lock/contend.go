@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -58,7 +59,7 @@ func (c *contender) contend(ctx context.Context, lease int64) error {
 		err = c.await(ctx)
 	}
 	if err == nil && c.s.inherited(c.EntryRef) {
-		err = ErrInherited
+		err = keyspace.ErrInherited
 	}
 	if err == nil && !c.owns() {
 		err = c.claim(ctx, false)
@@ -86,7 +87,7 @@ func (c *contender) enter(ctx context.Context) error {
 			return nil
 		}
 		if c.s.inherited(c.EntryRef) {
-			return ErrInherited
+			return keyspace.ErrInherited
 		}
 		// The entry's owner may withdraw it before the claim.
 		if err := c.claim(ctx, c.campaigns); !errors.Is(err, ErrLost) {

@@ -6,14 +6,12 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/router"
 )
 
 // An inherited entry dates from before a restore or rollback. Other clients may have had higher tokens since, so no
 // acquire returns its token. Its holder may still be working, so no acquire ends it. See docs/design/restore.md#fencing-tokens.
-
-// ErrInherited is returned if the caller's session has an entry from before a restore, which would never expire by itself.
-var ErrInherited = errors.New("lock: the session's queue entry predates a restore")
 
 // errRequeue fails an attempt whose entry became inherited while it waited.
 var errRequeue = errors.New("the cluster has recorded a rollback")
@@ -42,7 +40,7 @@ func (t *ticket) passInherited(ctx context.Context) error {
 		case parked(t.found.Calls): // it has returned no grant
 			_, err = t.s.execute(ctx, t.found.deleteCommand(), router.BeyondQuota)
 		case t.r.Session != 0:
-			err = ErrInherited
+			err = keyspace.ErrInherited
 		case refusal != nil:
 			err = refusal
 		default:

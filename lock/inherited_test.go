@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/latchkey-db/latchkey/keyspace"
 )
 
 // inherit makes all entries inherited.
@@ -25,7 +27,7 @@ func TestAcquireWaitsForItsInheritedEntry(t *testing.T) {
 				e.t.Fatalf("%+v: got %+v, %v", r, g, err)
 			}
 		}
-		e.refused(e.acquire(&Request{Name: "l", Client: "a", Session: old.Lease, Wait: time.Second}), ErrInherited)
+		e.refused(e.acquire(&Request{Name: "l", Client: "a", Session: old.Lease, Wait: time.Second}), keyspace.ErrInherited)
 		again, other := e.acquire(ask("a")), e.acquire(ask("b"))
 		_, err := e.Renew(e.ctx(), "l", "a", old.Token, 0)
 		check(e.t, err)
@@ -47,9 +49,9 @@ func TestInheritedEntryOnASession(t *testing.T) {
 		e.inherit()
 		other := e.acquire(ask("b"))
 		e.refused(e.acquire(request("b", "1")), ErrOtherClient)
-		e.refused(e.acquire(request("a", "1")), ErrInherited)
-		e.refused(e.acquire(request("a", "2")), ErrInherited)
-		e.wantErr(e.lock("l", 1), ErrInherited)
+		e.refused(e.acquire(request("a", "1")), keyspace.ErrInherited)
+		e.refused(e.acquire(request("a", "2")), keyspace.ErrInherited)
+		e.wantErr(e.lock("l", 1), keyspace.ErrInherited)
 		e.waits(other)
 		e.release(old)
 		e.granted(other)
@@ -82,10 +84,10 @@ func TestRollbackWhileCallsWait(t *testing.T) {
 		holder := e.wantHeld(e.lock("l", 1))
 		locking, acquiring := e.lock("l", 2), e.acquire(ask("b"))
 		e.inherit()
-		e.wantErr(e.lock("l", 1), ErrInherited)
+		e.wantErr(e.lock("l", 1), keyspace.ErrInherited)
 		e.wantWaiting(locking)
 		e.unlock(holder.Key)
-		e.wantErr(locking, ErrInherited)
+		e.wantErr(locking, keyspace.ErrInherited)
 		g := e.granted(acquiring)
 		e.release(g)
 		if h := e.wantHeld(e.lock("l", 2)); min(g.Token, h.Token) < e.floor.Load() {

@@ -121,7 +121,7 @@ func TestToStatus(t *testing.T) {
 		{lock.ErrTooManyHolds, codes.ResourceExhausted, "latchkey: the client has too many holds on this lock (at most 128); release some first"},
 		{lock.ErrTooManyWaiters, codes.ResourceExhausted, "latchkey: too many requests are waiting at this node (at most 32768); retry later or at another node"},
 		{lock.ErrNoSession, codes.FailedPrecondition, "latchkey: there is no such session"},
-		{lock.ErrInherited, codes.FailedPrecondition, "latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry"},
+		{keyspace.ErrInherited, codes.FailedPrecondition, "latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry"},
 		{lock.ErrOtherMode, codes.FailedPrecondition, "latchkey: the client already holds or awaits this lock with a different mode, permits or of"},
 		{lock.ErrOtherClient, codes.FailedPrecondition, "latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id"},
 		{lock.ErrLost, codes.FailedPrecondition, "latchkey: the client's queue entry was deleted or its lease ended"},

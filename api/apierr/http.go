@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -39,7 +40,7 @@ var codesByText = map[string]Code{
 	Text(Status(lock.ErrNotHolder)):      "not_holder",
 	Text(Status(lock.ErrUnknownRequest)): "unknown_request",
 	Text(Status(lock.ErrLost)):           "entry_lost",
-	Text(Status(lock.ErrInherited)):      "entry_inherited",
+	Text(Status(keyspace.ErrInherited)):  "entry_inherited",
 	Text(Status(lock.ErrOtherMode)):      "mode_conflict",
 	Text(Status(lock.ErrOtherClient)):    "client_conflict",
 	Text(ErrNoSession):                   "session_not_found",
