@@ -67,5 +67,8 @@ func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
 			return fmt.Errorf("check for a rollback: %w", err)
 		}
 	}
+	if err := n.cluster.PassLimit(ctx); err != nil {
+		return fmt.Errorf("advance the revision: %w", err)
+	}
 	return n.router.WriteCurrentSnapshot(ctx, w)
 }

@@ -34,7 +34,7 @@ func (m *Member) StartSystem() (err error) {
 		Host: m.SystemHost, Machine: m.Roster.system, Self: m.Roster.self, ReplicaID: m.Roster.replica, HoldVersion: m.c.HoldVersion,
 		Members: first, Targets: targets(systemHost, first), Timeout: m.c.Timeout, FirstRevision: m.c.FirstRevision,
 		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
-		RestoredVersion: restoredVersion(m.c.Identity()), SharedVersion: m.sharedVersion,
+		RestoredVersion: restoredVersion(m.c.Identity()), SharedVersion: m.sharedVersion, KeepLimit: m.c.Backups != nil,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
 		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
 			return remote.Witness(ctx, m.Network, node)
