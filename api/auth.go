@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -18,6 +19,7 @@ type authService struct {
 
 	gate    *keyspace.Gate
 	headers keyspace.Headers
+	node    Node
 	// cost is the bcrypt cost.
 	cost      int
 	passwords *passwordWork
@@ -34,8 +36,17 @@ func (s *authService) change(ctx context.Context, r *pb.InternalRaftRequest) (*p
 	return s.headers.Current(), nil
 }
 
-// AuthEnable enables authentication.
+// AuthEnable enables authentication, unless a stranger could bypass it through a peer port.
 func (s *authService) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
+	status, err := s.AuthStatus(ctx, new(pb.AuthStatusRequest))
+	if err != nil {
+		return nil, err
+	}
+	if !status.Enabled {
+		if err := s.node.AwaitClosed(ctx); err != nil {
+			return nil, cmp.Or(ctx.Err(), apierr.PublicToken(err))
+		}
+	}
 	header, err := s.change(ctx, &pb.InternalRaftRequest{AuthEnable: r})
 	if err != nil {
 		return nil, err

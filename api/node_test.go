@@ -454,6 +454,7 @@ func (n *node) State() *system.State { return cmp.Or(n.restored.Load(), new(syst
 // The node does not lag, trusts its data, and never compacts by itself.
 func (*node) ConfirmAlarms(context.Context) error                     { return nil }
 func (*node) ConfirmSize(context.Context) error                       { return nil }
+func (*node) AwaitClosed(context.Context) error                       { return nil }
 func (*node) AwaitCaughtUp(context.Context) error                     { return nil }
 func (*node) Suspect() bool                                           { return false }
 func (*node) Admit(context.Context, router.Mode, proto.Message) error { return nil }

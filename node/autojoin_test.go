@@ -177,7 +177,7 @@ func TestAutoJoinNeedsConsentAndASecret(t *testing.T) {
 			check(t, m.launch(nil, secretToken, test.restarted))
 			flags := &config.Config{ClusterToken: test.token, ElectionTimeout: 5 * time.Second}
 			ask := join.NewClient(join.Config{Flags: flags, Log: slog.New(slog.DiscardHandler)}, "i")
-			ask.Request = peer.Joining{Name: "stranger", PeerURLs: []string{"http://127.0.0.1:0"}, DataDirID: "i", Version: system.Version, Certified: true}
+			ask.Request = peer.Joining{Name: "stranger", PeerURLs: []string{"http://127.0.0.1:0"}, DataDirID: "i", Version: system.Version}
 			if _, err := ask.Join(t.Context(), []string{"http://" + m.peers}); err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v, want %q", err, test.want)
 			}

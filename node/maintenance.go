@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/api"
 )
@@ -26,6 +27,27 @@ func (m maintenance) AwaitCaughtUp(ctx context.Context) error {
 		return err
 	}
 	return m.node.router.AwaitCaughtUp(ctx)
+}
+
+// minClosingTime and closingElections bound the wait for the replacement of a public peer key. With the default
+// election timeout, the wait ends before etcdctl's default timeout.
+const (
+	minClosingTime   = 4 * time.Second
+	closingElections = 4
+)
+
+// AwaitClosed returns the node's exposure, after it has given the members time to end it.
+func (m maintenance) AwaitClosed(ctx context.Context) error {
+	if m.node.exposure() == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(minClosingTime, closingElections*m.node.electionTimeout))
+	defer cancel()
+	select {
+	case <-m.node.keyring.Closed():
+	case <-ctx.Done():
+	}
+	return m.node.exposure()
 }
 
 // OwnKey returns the key that health checks read: the lowest of a shard that this node holds, or of any shard if it

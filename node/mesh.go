@@ -24,7 +24,7 @@ func (n *Node) openMesh(o *Options) error {
 		Keys: n.keyring.Keys, Node: id.NodeID, DataDirID: id.DataDirID,
 		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
 		Membership: func(other uint64) peer.Membership { return n.checker.Describe(roster.Says(other)) },
-		URLs:       roster.URLs, Admit: roster.Admit, Join: n.joins.Admit, Expects: n.joins.Expects, Redirect: o.RedirectPeers,
+		URLs:       roster.URLs, Admit: roster.Admit, Join: n.joins.Admit, Expects: n.joins.Expects, Certifies: n.certifiesPeers, Redirect: o.RedirectPeers,
 		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
 		Called:    func(c peer.Caller) { n.checker.Called(c) },
 		TLS:       secure.Dialing,

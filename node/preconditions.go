@@ -34,6 +34,11 @@ func (n *Node) watchPreconditions(o *Options) {
 	n.metrics.Registry.MustRegister(&n.preconditions)
 	n.measureSettings(c)
 	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.keyring, len(n.cluster.State().Nodes)))
+	if n.exposure() != nil {
+		watch(membersInterval, func(ctx context.Context) precondition.Results {
+			return precondition.Results{vitals.PublicToken: n.checkExposure(ctx, c)}
+		})
+	}
 	if n.auto {
 		list := precondition.NewList(identity.FirstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
 		watch(membersInterval, func(context.Context) precondition.Results {
@@ -57,7 +62,7 @@ func (n *Node) watchPreconditions(o *Options) {
 // checkToken checks that the members would accept a join request with the configured token.
 func checkToken(c *config.Config, ring *keyring.Ring, members int) error {
 	// A sole member has nothing to rejoin, and a node that an operator adds needs no token.
-	if c.ClusterState != config.AutoCluster && !c.ChangeClusterToken && (members == 1 || c.ClusterToken == config.DefaultClusterToken) {
+	if c.ClusterState != config.AutoCluster && !c.ChangeClusterToken && (members == 1 || config.PublicToken(c.ClusterToken)) {
 		return nil
 	}
 	return ring.Mismatch()

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -24,12 +23,9 @@ type Joining struct {
 	// Status requests Config.Status instead of an admission.
 	Status bool `json:"status,omitempty"`
 
-	// Remote is the caller's address, and Certified says that its certificate was verified. The called node sets both.
-	Remote    string `json:"-"`
-	Certified bool   `json:"-"`
-	// Proved is the join secret that the caller has proved, and Public says that anyone can derive it. The called node sets both.
+	// Remote is the caller's address, and Proved the join secret that it has proved. The called node sets both.
+	Remote string `json:"-"`
 	Proved string `json:"-"`
-	Public bool   `json:"-"`
 
 	// GuestKey is the public key of a node without the token (guest.go).
 	GuestKey []byte `json:"guest_key,omitempty"`
@@ -74,15 +70,16 @@ func (m *Mesh) serveJoin(ctx context.Context, conn net.Conn, g *greeting, join f
 	if j.Status {
 		return m.cfg.Status()
 	}
-	secure, ok := conn.(*tls.Conn)
-	j.Remote, j.Certified = fmt.Sprint(conn.RemoteAddr()), ok && len(secure.ConnectionState().VerifiedChains) > 0
-	j.Proved = string(g.key.Join)
+	j.Remote, j.Proved = fmt.Sprint(conn.RemoteAddr()), string(g.key.Join)
 	return join(ctx, j)
 }
 
 // checkJoining returns the refusal of a join or status request, or nil if it may be served.
 func (m *Mesh) checkJoining(o *opening, g *greeting) *decision {
 	switch status := g.Join != nil && g.Join.Status; {
+	case g.key.PublicJoin && !m.cfg.Certifies:
+		return refuse(RefusedOther, "the cluster token is public, so automatic joining requires a peer certificate; "+
+			"or run etcdctl member add, and start the node with the current release and --initial-cluster-state=existing")
 	case status && (m.cfg.Status == nil || o.Guest):
 		return refuse(RefusedOther, "a status request needs the token, and --initial-cluster-state=auto on both nodes")
 	case !status && (m.cfg.Join == nil || m.cfg.ClusterID() == 0):

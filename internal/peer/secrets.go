@@ -14,6 +14,8 @@ type Key struct {
 	// Current marks the key for callers that name no accepted one, such as the members of a cluster
 	// that is too old to join.
 	Current bool
+	// PublicJoin says that anyone can derive Join, which then allows no join or status request by itself.
+	PublicJoin bool
 	// Valid ends when the node drops the key. The connections that proved it are then closed.
 	Valid context.Context //nolint:containedctx // the key's lifetime
 }

@@ -168,7 +168,7 @@ func (g *Checker) Check(ctx context.Context) error {
 	for {
 		verdicts := g.survey(ctx)
 		if ctx.Err() != nil {
-			return g.interrupted(context.Cause(ctx), verdicts)
+			return g.interrupted(ctx, verdicts)
 		}
 		if err := errors.Join(g.adoptAddressCheck(verdicts), g.remember()); err != nil {
 			return err
@@ -238,10 +238,20 @@ func (g *Checker) refuse(verdicts []verdict) error {
 
 // interrupted returns the error of a check whose context ended, after it has recorded the objections so far.
 // The cause is one of them if the node's mesh saw a permanent rejection before the probes did.
-func (g *Checker) interrupted(cause error, verdicts []verdict) error {
-	var refused *peer.RefusedError
-	if errors.As(cause, &refused) && refused.Proved {
+func (g *Checker) interrupted(ctx context.Context, verdicts []verdict) error {
+	cause := context.Cause(ctx)
+	refused, ok := errors.AsType[*peer.RefusedError](cause)
+	if ok && refused.Proved {
 		return g.refuse(slices.Insert(verdicts, 0, verdict{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
+	}
+	if ok {
+		// Only a whole probe tells another token from the same token with another peer secret.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.mesh.Timeout)
+		defer cancel()
+		verdicts = g.survey(ctx)
+		if objection := g.refuse(verdicts); objection != nil {
+			return errors.Join(objection, g.remember())
+		}
 	}
 	return errors.Join(cause, g.refuse(verdicts), g.remember())
 }

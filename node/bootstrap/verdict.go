@@ -147,7 +147,7 @@ func (g *Checker) verdictOf(ctx context.Context, m datadir.Member) verdict {
 	case refused.Proved:
 		v.objection = g.objection(m, foreign)
 	case found.OtherCluster || !g.restored: // the token is the same, but the secret is not
-		v.objection = g.objection(m, foreign+"after a restore, stop all old nodes and restore every node from the same backup with the same flags; "+
+		v.objection = g.objection(m, foreign+"if this node has lost its data, remove its member first; after a restore, stop all old nodes and restore every node from the same backup with the same flags; "+
 			"if that peer is new too, check that the tokens do not differ in a trailing newline; otherwise, ")
 	}
 	if v.objection != nil {

@@ -3,8 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"net/url"
-	"slices"
 )
 
 const (
@@ -21,14 +19,12 @@ func (c *Config) checkAutopilot() error {
 	if least := deadElections * c.ElectionTimeout; c.RemoveDeadAfter != 0 && c.RemoveDeadAfter < least {
 		return fmt.Errorf("--remove-dead-members-after must be 0, or at least %d election timeouts (%v)", deadElections, least)
 	}
-	plain := func(u url.URL) bool { return u.Scheme == "http" || u.Scheme == "unix" }
-	certified := c.PeerTLS.TrustedCAFile != "" && !slices.ContainsFunc(c.ListenPeerURLs, plain)
 	switch {
 	case c.ClusterState != AutoCluster && c.AutoRepair:
 		return errors.New("--auto-repair requires --initial-cluster-state=auto")
 	case c.ClusterState != AutoCluster:
-	case (c.ClusterToken == DefaultClusterToken || c.ClusterToken == "") && !certified:
-		return errors.New("--initial-cluster-state=auto lets any node that knows the token join; " +
+	case PublicToken(c.ClusterToken) && !c.CertifiesPeers():
+		return errors.New("--initial-cluster-state=auto lets any node that knows the token join, and this token is public; " +
 			"set a secret --initial-cluster-token, or use https peer URLs with --peer-trusted-ca-file")
 	case c.Name == "" || len(c.Name) > maxAutoName:
 		return fmt.Errorf("--initial-cluster-state=auto requires a --name of 1 to %d bytes", maxAutoName)

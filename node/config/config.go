@@ -264,6 +264,3 @@ func newConfig() *Config {
 		compactionRetention:    "0",
 	}
 }
-
-// DefaultClusterToken is the token of a node that is started without one.
-const DefaultClusterToken = "etcd-cluster"

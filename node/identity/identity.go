@@ -125,14 +125,17 @@ func New(c *config.Config, self types.URLs, salt string) datadir.Identity {
 	}
 }
 
-var publicTokens = []string{config.DefaultClusterToken, ""}
-
-// PublicToken reports whether anybody can guess a token.
-func PublicToken(token string) bool { return slices.Contains(publicTokens, token) }
-
-// PublicSecret reports whether a join secret derives from a public token.
-func PublicSecret(secret string) bool {
-	return slices.ContainsFunc(publicTokens, func(token string) bool {
-		return secret == PeerSecret(token, "") || secret == MigratedSecret(DeploymentID(token, ""))
-	})
+// PublicSecrets returns the secrets that anyone can derive for a cluster with a salt.
+func PublicSecrets(salt string) []datadir.Secret {
+	var secrets []datadir.Secret
+	for _, token := range config.PublicTokens() {
+		for _, ending := range []string{"", "\n", "\r\n"} {
+			spelling := token + ending
+			migrated := MigratedSecret(DeploymentID(spelling, ""))
+			secrets = append(secrets,
+				datadir.Secret{Peer: PeerSecret(spelling, salt), Join: PeerSecret(spelling, "")},
+				datadir.Secret{Peer: migrated, Join: migrated})
+		}
+	}
+	return secrets
 }

@@ -64,7 +64,7 @@ func NewClient(cfg Config, dataDirID string) *Client {
 	return &Client{Request: j, token: c.ClusterToken, mesh: mesh}
 }
 
-// BecomeGuest lets Join succeed without the cluster's token. The caller must serve the peer listeners with the guest's
+// BecomeGuest makes Join prove the node's address instead of a token. The caller must serve the peer listeners with the guest's
 // mesh, and close the guest.
 func (j *Client) BecomeGuest() (_ *peer.Guest, err error) {
 	j.guest, err = peer.NewGuest(j.mesh, j.Request)
@@ -124,14 +124,17 @@ func (j *Client) Join(ctx context.Context, urls []string) (datadir.Identity, err
 			return datadir.Identity{}, err
 		}
 	}
-	r, err := j.send(ctx, urls)
+	var r response
+	var err error
+	if j.guest != nil {
+		r.told, err = j.guest.Join(ctx, urls)
+	} else {
+		r, err = j.send(ctx, urls)
+	}
 	told, used := r.told, r.used
 	a := admission{token: used.Token}
 	if used.Migrated {
 		a.PeerSecret = used.Secret
-	}
-	if wrongSecret(err) && j.guest != nil {
-		told, err = j.guest.Join(ctx, urls)
 	}
 	if err == nil {
 		err = json.Unmarshal(told, &a)

@@ -17,6 +17,9 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 )
 
+// firstPause follows the first failure of a step. The members take their steps at about the same time.
+const firstPause = 10 * time.Millisecond
+
 var (
 	errStarting = errors.New("it has not asked the other members yet")
 	errMembers  = errors.New("the members have just changed")
@@ -27,9 +30,10 @@ type Cluster struct {
 	// Members returns the sorted IDs of all members, after a read barrier.
 	Members func(context.Context) ([]uint64, error)
 	Name    func(node uint64) string
-	// Attest calls Ring.Attest on another member.
-	Attest func(ctx context.Context, node uint64, nonce []byte) ([]byte, error)
-	// Interval lies between two surveys, and Timeout bounds one.
+	// Attest and Propose call those methods of another member's Ring.
+	Attest  func(ctx context.Context, node uint64, nonce []byte) ([]byte, error)
+	Propose func(ctx context.Context, node uint64, publicKey []byte) ([]byte, error)
+	// Interval is the longest pause between two surveys, and Timeout bounds one.
 	Interval, Timeout time.Duration
 }
 
@@ -38,56 +42,90 @@ func (r *Ring) Attest(nonce []byte) []byte {
 	if r.unstored.Load() {
 		return nil
 	}
-	return r.attestation(r.c.Node, nonce, len(r.keyring.Load().Offered) == 0)
+	s := r.state.Load()
+	return s.attestation(r.c.Node, nonce, len(s.Offered) == 0)
 }
 
-func (r *Ring) attestation(node uint64, nonce []byte, sole bool) []byte {
-	mac := hmac.New(sha256.New, []byte(r.wanted.Peer))
+func (s *state) attestation(node uint64, nonce []byte, sole bool) []byte {
+	mac := hmac.New(sha256.New, []byte(s.wanted.Peer))
 	mac.Write(fmt.Appendf(nil, "latchkey attestation %x %t %x", node, sole, nonce))
 	return mac.Sum(nil)
 }
 
 func (r *Ring) changing() bool {
-	k := r.keyring.Load()
-	return len(k.Offered) > 0 || k.Closing
+	s := r.state.Load()
+	return len(s.Offered) > 0 || s.Closing
 }
 
-// Run returns when the node has no unfinished change, or ctx ends. It is called once.
+// changingToken is changing, except for the replacement of a public peer key.
+func (r *Ring) changingToken() bool {
+	s := r.state.Load()
+	return r.changing() && slices.ContainsFunc(accepted(&s.Keyring), func(secret datadir.Secret) bool { return !r.publicJoin(secret) })
+}
+
+// report records why the next step must wait.
+func (r *Ring) report(err error) {
+	r.obstacle.Store(&err)
+	if r.changingToken() {
+		r.c.Report(err)
+	} else {
+		r.c.Report(nil)
+	}
+}
+
+// Run returns when the node has no unfinished change and no public peer key, or ctx ends. It is called once.
 func (r *Ring) Run(ctx context.Context, c Cluster) {
-	for r.changing() {
-		if err := r.step(ctx, c); err != nil {
-			r.c.Report(err)
-			if !timing.Sleep(ctx, c.Interval) {
+	backoff := timing.Backoff{First: firstPause, Max: c.Interval}
+	for r.changing() || r.replacing() {
+		before := r.state.Load()
+		err := r.step(ctx, c)
+		if r.state.Load() != before {
+			backoff.Reset()
+		}
+		if err != nil {
+			r.report(err)
+			if !timing.Sleep(ctx, backoff.Next()) {
 				return
 			}
 		}
 	}
+	r.markClosed()
 	r.c.Report(nil)
 }
 
 // step stores the offer, switches or finishes, or returns why it must wait.
 func (r *Ring) step(ctx context.Context, c Cluster) error {
-	k := *r.keyring.Load()
 	if r.unstored.Load() {
-		err := r.c.Store(k)
+		err := r.c.Store(r.state.Load().Keyring)
 		r.unstored.Store(err != nil)
 		return err
 	}
-	switched := len(k.Offered) == 0
+	if r.replacing() {
+		// The cancellation of a token change can finish without a random key.
+		if err := r.adopt(ctx, c); err != nil && !r.changing() {
+			return err
+		}
+	}
+	s := r.state.Load()
+	switched := len(s.Offered) == 0
 	if err := r.survey(ctx, c, switched); err != nil {
 		return err
 	}
-	next := datadir.Keyring{Current: r.wanted, TokenChanges: datadir.TokenChanges{Retired: k.Retired, Closing: !switched}}
-	if k.Current != r.wanted {
-		next.Retired = append(slices.Clone(k.Retired[max(0, len(k.Retired)+1-maxRetired):]), digest(k.Current.Join))
+	next := &state{wanted: s.wanted}
+	next.Current, next.Retired, next.Closing = s.wanted, s.Retired, !switched
+	newToken := s.Current.Join != s.wanted.Join
+	if newToken {
+		next.Retired = append(slices.Clone(s.Retired[max(0, len(s.Retired)+1-maxRetired):]), digest(s.Current.Join))
 	}
-	if err := r.c.Store(next); err != nil {
+	if err := r.c.Store(next.Keyring); err != nil {
 		return err
 	}
 	r.dropOthers() // before the node attests that it has
-	r.keyring.Store(&next)
-	if k.Current != r.wanted {
+	r.state.Store(next)
+	if newToken {
 		r.c.Log.Info("audit", slog.String("action", "ClusterTokenChange"), slog.String("target", c.Name(r.c.Node)), slog.String("result", "ok"))
+	} else if s.Current != s.wanted {
+		r.c.Log.Info("the cluster token is public, so the members now use a random peer secret")
 	}
 	return nil
 }
@@ -108,10 +146,8 @@ func (r *Ring) survey(ctx context.Context, c Cluster, sole bool) error {
 		}
 	}
 	asking.Wait()
-	obstacles = slices.DeleteFunc(obstacles, func(s string) bool { return s == "" })
-	if len(obstacles) > 0 {
-		slices.Sort(obstacles)
-		return errors.New(strings.Join(obstacles, ", "))
+	if err := joinObstacles(obstacles); err != nil {
+		return err
 	}
 	// A member may have admitted a node with the old token just before it attested.
 	after, err := c.Members(ctx)
@@ -124,16 +160,26 @@ func (r *Ring) survey(ctx context.Context, c Cluster, sole bool) error {
 	return nil
 }
 
+// joinObstacles returns an error with all obstacles that are not empty, or nil.
+func joinObstacles(obstacles []string) error {
+	obstacles = slices.DeleteFunc(obstacles, func(s string) bool { return s == "" })
+	if len(obstacles) == 0 {
+		return nil
+	}
+	slices.Sort(obstacles)
+	return errors.New(strings.Join(obstacles, ", "))
+}
+
 // ask returns why a member fails the survey, or "".
 func (r *Ring) ask(ctx context.Context, c Cluster, node uint64, sole bool) string {
-	nonce := []byte(rand.Text())
+	s, nonce := r.state.Load(), []byte(rand.Text())
 	switch got, err := c.Attest(ctx, node, nonce); {
 	case err != nil:
 		return c.Name(node) + " does not respond"
 	case len(got) == 0:
 		return c.Name(node) + " has not stored its new token"
-	case hmac.Equal(got, r.attestation(node, nonce, true)):
-	case !hmac.Equal(got, r.attestation(node, nonce, false)):
+	case hmac.Equal(got, s.attestation(node, nonce, true)):
+	case !hmac.Equal(got, s.attestation(node, nonce, false)):
 		return c.Name(node) + " has another token"
 	case sole:
 		return c.Name(node) + " still accepts another token"

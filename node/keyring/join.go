@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/peer"
@@ -18,16 +19,16 @@ var (
 
 // ForGuest returns the keyring of a node that joins without a token.
 func (r *Ring) ForGuest() (datadir.Keyring, error) {
-	if r.changing() {
+	if r.changingToken() {
 		return datadir.Keyring{}, errGuest
 	}
-	return *r.keyring.Load(), nil // it never changes again
+	return r.state.Load().Keyring, nil
 }
 
 // CheckJoin returns an error unless a node may join with the secret that it has proved. Other members may already
 // have dropped every secret but the wanted one.
 func (r *Ring) CheckJoin(proved string) error {
-	if proved != r.wanted.Join {
+	if proved != r.state.Load().wanted.Join {
 		return errUnwanted
 	}
 	return nil
@@ -38,12 +39,10 @@ func (r *Ring) Seal(proved string) ([]byte, error) {
 	if err := r.CheckJoin(proved); err != nil {
 		return nil, err
 	}
-	k := *r.keyring.Load()
+	k := r.state.Load().Keyring
 	// The joining node gets an offer only after this node has stored it.
-	k.Offered = nil
-	if k.Current != r.wanted && !r.unstored.Load() {
-		k.Offered = []datadir.Secret{r.wanted}
-	}
+	unstored := r.unstored.Load()
+	k.Offered = slices.DeleteFunc(slices.Clone(k.Offered), func(s datadir.Secret) bool { return unstored || s.Join != proved })
 	plain, err := json.Marshal(k)
 	if err != nil {
 		return nil, fmt.Errorf("encode keyring: %w", err)

@@ -1,5 +1,5 @@
 // Package keyring holds the secrets that a node accepts from its peers, and runs changes of the cluster token.
-// See docs/design/cluster-token.md.
+// See docs/design/cluster-token.md and docs/design/public-tokens.md.
 //
 // This package is not a public API.
 package keyring
@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -40,46 +41,64 @@ type Config struct {
 	Configured []string
 	// Offer, unless nil, is the secret to change to if the keyring does not have that token.
 	Offer *datadir.Secret
-	// Report receives the reason why a change is unfinished, and nil when it has finished. It must not block.
+	// Public has the secrets that anyone can derive.
+	Public []datadir.Secret
+	// Report receives the reason why a change of the token is unfinished, and nil when it has finished. It must not block.
 	Report func(error)
 	Log    *slog.Logger
+}
+
+// state is a keyring, and the secret in it that the process wants the cluster to use.
+type state struct {
+	datadir.Keyring
+
+	// Invariant: wanted.Join never changes while the process runs.
+	wanted datadir.Secret
 }
 
 // Ring is the keyring of one process. It is safe for concurrent use.
 type Ring struct {
 	c        Config
-	wanted   datadir.Secret
 	mismatch error
-	// others is the lifetime of all secrets but the wanted one.
+	// others is the lifetime of the secrets of all tokens but the wanted one.
 	others     context.Context //nolint:containedctx // see peer.Key.Valid
 	dropOthers context.CancelFunc
-	// Only Run changes the fields below. unstored says that the wanted secret is only in memory.
-	keyring  atomic.Pointer[datadir.Keyring]
+	// closed is closed, by markClosed, when no member accepts a public peer key.
+	closed     chan struct{}
+	markClosed func()
+	// Only Run changes the fields below. unstored says that the wanted secret is only in memory, and obstacle why
+	// the last step has failed.
+	state    atomic.Pointer[state]
 	unstored atomic.Bool
+	obstacle atomic.Pointer[error]
 }
 
 // New decides which secret the process wants. It stores nothing.
 func New(c Config) *Ring {
-	k := c.Stored
-	all := accepted(&k)
-	r := &Ring{c: c, wanted: all[len(all)-1]}
+	s := &state{Keyring: c.Stored}
+	latestFirst := accepted(&s.Keyring)
+	slices.Reverse(latestFirst)
+	s.wanted = latestFirst[0]
+	r := &Ring{c: c, closed: make(chan struct{})}
 	r.others, r.dropOthers = context.WithCancel(context.Background())
-	switch at := slices.IndexFunc(all, func(s datadir.Secret) bool { return slices.Contains(c.Configured, s.Join) }); {
+	r.markClosed = sync.OnceFunc(func() { close(r.closed) })
+	switch at := slices.IndexFunc(latestFirst, func(s datadir.Secret) bool { return slices.Contains(c.Configured, s.Join) }); {
 	case at >= 0:
-		r.wanted = all[at]
-	case slices.ContainsFunc(c.Configured, func(join string) bool { return slices.Contains(k.Retired, digest(join)) }):
+		s.wanted = latestFirst[at]
+	case slices.ContainsFunc(c.Configured, func(join string) bool { return slices.Contains(s.Retired, digest(join)) }):
 		r.mismatch = errRetired
 	case c.Offer == nil:
 		r.mismatch = errOtherToken
-	case len(k.Offered) >= maxOffered:
+	case len(s.Offered) >= maxOffered:
 		r.mismatch = errTooMany
 	default:
-		r.wanted, k.Offered = *c.Offer, append(slices.Clip(k.Offered), *c.Offer)
+		s.wanted, s.Offered = *c.Offer, append(slices.Clip(s.Offered), *c.Offer)
 		r.unstored.Store(true)
 	}
-	r.keyring.Store(&k)
-	if r.changing() {
-		c.Report(errStarting)
+	r.state.Store(s)
+	r.report(errStarting)
+	if exposed := r.publicPeer(s.Current) || s.Closing && r.publicJoin(s.Current); !exposed {
+		r.markClosed()
 	}
 	return r
 }
@@ -95,16 +114,25 @@ func digest(join string) string {
 // Mismatch returns why the node does not accept its configured token, or nil.
 func (r *Ring) Mismatch() error { return r.mismatch }
 
+// PublicToken reports whether the cluster's token is public.
+func (r *Ring) PublicToken() bool { return r.publicJoin(r.state.Load().Current) }
+
 // Keys is peer.Config.Keys.
 func (r *Ring) Keys() []peer.Key {
-	k := r.keyring.Load()
-	key := func(valid context.Context, s datadir.Secret) peer.Key {
-		return peer.Key{Peer: []byte(s.Peer), Join: []byte(s.Join), Current: s == k.Current, Valid: valid}
+	s := r.state.Load()
+	key := func(secret datadir.Secret) peer.Key {
+		k := peer.Key{
+			Peer: []byte(secret.Peer), Join: []byte(secret.Join), Current: secret == s.Current, PublicJoin: r.publicJoin(secret), Valid: r.others,
+		}
+		if secret.Join == s.wanted.Join {
+			k.Valid = context.Background()
+		}
+		return k
 	}
-	keys := []peer.Key{key(context.Background(), r.wanted)}
-	for _, s := range slices.Backward(accepted(k)) {
-		if s != r.wanted {
-			keys = append(keys, key(r.others, s))
+	keys := []peer.Key{key(s.wanted)}
+	for _, secret := range slices.Backward(accepted(&s.Keyring)) {
+		if secret != s.wanted {
+			keys = append(keys, key(secret))
 		}
 	}
 	return keys

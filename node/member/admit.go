@@ -16,7 +16,6 @@ import (
 // The reasons for which a node cannot join automatically. The node logs them and retries.
 var (
 	errNotAuto   = errors.New("this member admits no node automatically; start it with --initial-cluster-state=auto, or run etcdctl member add")
-	errNoSecret  = errors.New("the cluster has the default token, so automatic joining requires a peer certificate; or run etcdctl member add")
 	errBadEntry  = errors.New("the join request is invalid")
 	errNoRepair  = errors.New("no repair of this node was admitted")
 	errExcluded  = errors.New("an operator has removed this node")
@@ -87,8 +86,6 @@ func (s Service) checkEntry(ctx context.Context, state *system.State, j peer.Joi
 	switch {
 	case !s.member.c.Autopilot.Admits:
 		return 0, errNotAuto
-	case j.Public && !j.Certified:
-		return 0, errNoSecret
 	case j.Version < state.Cluster.Version:
 		return 0, system.ErrOldProgram
 	case state.Excludes(j.Name):

@@ -35,7 +35,7 @@ func (m *Member) Answer(lockMetrics func(batch []byte) error, expiries func() ([
 }
 
 func (m *Member) handle(s remote.Server) {
-	s.Missed, s.Attest = m.Placement.Elector.Misses, m.c.Keyring.Attest
+	s.Missed, s.Attest, s.ProposeKey = m.Placement.Elector.Misses, m.c.Keyring.Attest, m.c.Keyring.Propose
 	s.Poll, s.Version = m.Placement.ServePolls, m.serveVersion
 	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
 }

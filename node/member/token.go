@@ -7,7 +7,7 @@ import (
 	"github.com/latchkey-db/latchkey/router/remote"
 )
 
-// changeToken returns when the member has no unfinished change of the cluster token, or ctx ends.
+// changeToken returns when the member has no unfinished change of the cluster token and no public peer key, or ctx ends.
 func (m *Member) changeToken(ctx context.Context) {
 	m.c.Keyring.Run(ctx, keyring.Cluster{
 		Members: func(ctx context.Context) ([]uint64, error) {
@@ -16,6 +16,9 @@ func (m *Member) changeToken(ctx context.Context) {
 		},
 		Attest: func(ctx context.Context, node uint64, nonce []byte) ([]byte, error) {
 			return remote.Attest(ctx, m.Network, node, nonce)
+		},
+		Propose: func(ctx context.Context, node uint64, publicKey []byte) ([]byte, error) {
+			return remote.ProposeKey(ctx, m.Network, node, publicKey)
 		},
 		Name: m.Roster.Name, Interval: m.c.Election, Timeout: m.c.Timeout,
 	})

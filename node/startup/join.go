@@ -36,7 +36,7 @@ func (s *Startup) joinCluster(ctx context.Context, dataDirID string) (_ datadir.
 		return datadir.Identity{}, err
 	}
 	ask := s.newJoiner(dataDirID, secure)
-	if c.ClusterToken == config.DefaultClusterToken {
+	if config.PublicToken(c.ClusterToken) {
 		var guest *peer.Guest
 		guest, err = ask.BecomeGuest()
 		if err != nil {

@@ -7,6 +7,7 @@ type Precondition string
 const (
 	Token        Precondition = "token"
 	TokenChange  Precondition = "token_change"
+	PublicToken  Precondition = "public_token"
 	PeerList     Precondition = "peer_list"
 	Admission    Precondition = "admission"
 	Repair       Precondition = "repair"
@@ -17,7 +18,7 @@ const (
 )
 
 // Preconditions lists them all. It is read-only.
-var Preconditions = []Precondition{Token, TokenChange, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
+var Preconditions = []Precondition{Token, TokenChange, PublicToken, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
 
 // The labels of RecoverySetting.
 const (

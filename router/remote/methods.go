@@ -97,6 +97,8 @@ const (
 	methodUsage byte = 121
 	// methodExpiries asks the node for the lock expiries that it remembers.
 	methodExpiries byte = 122
+	// methodProposeKey asks the node which random key it wants in place of a public one.
+	methodProposeKey byte = 123
 	// methodPoll carries the polls of a starting node.
 	methodPoll byte = 130
 )
@@ -151,6 +153,7 @@ var methods = [256]method{
 	methodVersion:        {node: (*Server).version},
 	methodProbe:          {node: (*Server).probe},
 	methodChecked:        {node: (*Server).rollbackChecked},
+	methodProposeKey:     {node: (*Server).proposeKey},
 	methodAttest:         {node: (*Server).attest},
 	methodUsage:          {node: (*Server).usage},
 	methodExpiries:       {node: (*Server).expiries},

@@ -61,6 +61,7 @@ var pinnedNumbers = map[string]int{
 	"methodVersion":            107,
 	"methodProbe":              108,
 	"methodChecked":            115,
+	"methodProposeKey":         123,
 	"methodAttest":             120,
 	"methodExpiries":           122,
 	"methodUsage":              121,

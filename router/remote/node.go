@@ -121,3 +121,28 @@ func (s *Server) attest(_ context.Context, r *reader) ([]byte, error) {
 	}
 	return appendBytes([]byte{codeOK}, s.Attest(nonce)), nil
 }
+
+// ProposeKey calls Server.ProposeKey on another node.
+func ProposeKey(ctx context.Context, mesh Mesh, node uint64, publicKey []byte) ([]byte, error) {
+	r, err := ask(ctx, mesh, node, appendBytes([]byte{methodProposeKey}, publicKey))
+	if err != nil {
+		return nil, err
+	}
+	proposal := r.bytes()
+	return proposal, r.done()
+}
+
+func (s *Server) proposeKey(_ context.Context, r *reader) ([]byte, error) {
+	publicKey := r.bytes()
+	if err := r.done(); err != nil {
+		return nil, err
+	}
+	if s.ProposeKey == nil {
+		return nil, raft.ErrStopped
+	}
+	proposal, err := s.ProposeKey(publicKey)
+	if err != nil {
+		return nil, err
+	}
+	return appendBytes([]byte{codeOK}, proposal), nil
+}

@@ -51,6 +51,7 @@ var proofs = map[byte]string{
 	methodReport:             "the sender's belief: it guides placement and the quota, and no client's read",
 	methodExpiries:           "diagnostics, which may be stale",
 	methodUsage:              "statistics, which may be stale",
+	methodProposeKey:         "the asked node alone; a survey follows",
 	methodAttest:             "the asked node alone; the caller then passes a read barrier",
 	methodChecked:            "the asked node alone; the caller then passes a read barrier",
 	methodProbe:              "a linearizable read on each replica of the asked node",

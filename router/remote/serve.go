@@ -49,6 +49,8 @@ type Server struct {
 	Expiries func() ([]byte, error)
 	// Attest, if not nil, is keyring.Ring.Attest.
 	Attest func(nonce []byte) []byte
+	// ProposeKey, if not nil, is keyring.Ring.Propose.
+	ProposeKey func(publicKey []byte) ([]byte, error)
 	// Probe, if not nil, returns an encoded health.Probe of this node.
 	Probe func(ctx context.Context) ([]byte, error)
 	// Quotas, if not nil, serves a request to this node's enforcer of tenant quotas.

@@ -18,6 +18,7 @@ type bareNode struct{}
 
 func (bareNode) Status() api.NodeStatus                   { return api.NodeStatus{} }
 func (bareNode) MoveLeader(context.Context, uint64) error { return api.ErrNotMoved }
+func (bareNode) AwaitClosed(context.Context) error        { return nil }
 func (bareNode) AwaitCaughtUp(context.Context) error      { return nil }
 func (bareNode) OwnKey() []byte                           { return []byte{0} }
 
