@@ -21,7 +21,7 @@ import (
 func (c *Client) IdempotentTxn(ctx context.Context, build func(clientv3.Txn) clientv3.Txn) (*clientv3.TxnResponse, error) {
 	ctx, cancel := bounded(ctx, c.conns.alive)
 	defer cancel()
-	r, began := &request{c: c}, time.Now()
+	r, began, checked := &request{c: c}, time.Now(), c.conns.cluster.Checked()
 	var pace func() time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout := time.Until(deadline)
@@ -39,7 +39,7 @@ func (c *Client) IdempotentTxn(ctx context.Context, build func(clientv3.Txn) cli
 	switch last := failure.Load(); {
 	case err == nil:
 		c.conns.reached.Store(true) // the transaction may have gone through a wrapper
-		if !c.conns.cluster.Checked() {
+		if !checked {
 			if err := c.conns.cluster.Admit(ctx, "", time.Since(began)); err != nil {
 				return nil, err
 			}

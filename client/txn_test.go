@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/latchkey-db/latchkey/internal/format/clusterid"
 )
 
 func TestIdempotentTxnErrors(t *testing.T) {
@@ -46,5 +48,32 @@ func TestIdempotentTxnErrors(t *testing.T) {
 	<-c.conns.alive.Done()
 	if _, err := c.IdempotentTxn(t.Context(), read); !errors.Is(err, ErrClosed) {
 		t.Errorf("a closed etcd client returned %v", err)
+	}
+}
+
+// A leader renews its term with such transactions, and must not lose it because an endpoint joins another cluster.
+func TestIdempotentTxnOutlastsAConflict(t *testing.T) {
+	t.Parallel()
+	own, other := startCluster(t, 1), startCluster(t, 1)
+	etcd := dial(t, clientv3.Config{}, own...)
+	c := New(etcd.Client)
+	defer func() { check(t, c.Close(t.Context())) }()
+	renew := func() {
+		t.Helper()
+		_, err := c.IdempotentTxn(t.Context(), func(txn clientv3.Txn) clientv3.Txn { return txn.Then(clientv3.OpPut("term", "")) })
+		check(t, err)
+	}
+	renew()
+	eventually(t, "a trusted cluster", func() bool { return c.conns.cluster.Pin(t.Context()) != t.Context() })
+
+	etcd.SetEndpoints(own[0].addr, other[0].addr)
+	eventually(t, "the conflict", func() bool {
+		c.conns.cluster.Observe(errors.New(clusterid.Rejection)) // starts a survey
+		return c.conns.cluster.Err() != nil
+	})
+	renew()
+	stray, err := dial(t, clientv3.Config{}, other...).Get(t.Context(), "term")
+	if err != nil || stray.Count != 0 {
+		t.Errorf("the other cluster returned %v, %v", stray, err)
 	}
 }

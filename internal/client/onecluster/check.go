@@ -137,11 +137,12 @@ func (c *Check) Err() error {
 	return c.records.conflict()
 }
 
-// Checked reports whether Admit has returned a result, and no conflict is known.
+// Checked reports whether a request that starts now needs no Admit: Pin confines it to a trusted cluster, or Admit has
+// found no conflict.
 func (c *Check) Checked() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.checked && !c.records.conflicting()
+	return c.trusted != "" || c.checked && !c.records.conflicting()
 }
 
 // Pin returns a context whose requests only the trusted cluster serves.
