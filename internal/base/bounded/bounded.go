@@ -1,4 +1,4 @@
-// Package bounded limits the size of input files, and how much of an input a message repeats.
+// Package bounded reads input files up to a size, and limits how much of an input a message repeats.
 // docs/reference/limits.md states the limits.
 package bounded
 
@@ -9,6 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // The size limits of files, in bytes.
@@ -28,7 +31,7 @@ func tooLarge(path string, limit int64) error {
 	return &fs.PathError{Op: "read", Path: path, Err: fmt.Errorf("%w: the limit is %d MiB; check that it is the right file", ErrTooLarge, limit>>20)}
 }
 
-// ReadFile is os.ReadFile for a file of at most limit bytes. The file may be a pipe.
+// ReadFile is os.ReadFile for a binary file of at most limit bytes. The file may be a pipe. For text, use ReadText.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -43,6 +46,20 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 		return nil, tooLarge(path, limit)
 	}
 	return content, err
+}
+
+// ReadText is ReadFile for a text file. It removes a byte order mark, and converts UTF-16 that has one to UTF-8.
+// It keeps line endings, so the caller's parser must accept CRLF.
+func ReadText(path string, limit int64) (string, error) {
+	content, err := ReadFile(path, limit)
+	if err != nil {
+		return "", err
+	}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
+	if err != nil {
+		return "", &fs.PathError{Op: "decode", Path: path, Err: err}
+	}
+	return string(text), nil
 }
 
 // CheckFiles applies a limit to files that a library is about to read. It leaves all other errors to the library.

@@ -44,3 +44,18 @@ func TestExcerpt(t *testing.T) {
 		}
 	}
 }
+
+func TestReadTextDecodesOnlyByTheByteOrderMark(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "text")
+	for content, want := range map[string]string{
+		"": "", "a": "a", "\xef\xbb\xbf": "", "\xef\xbb\xbfa\r\n": "a\r\n", "\xff\xfe\xe9\x00": "é", "\xfe\xff\x00\xe9": "é",
+		"\xe9\xff": "\xe9\xff", // a token need not be valid UTF-8
+	} {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := ReadText(path, Settings); got != want || err != nil {
+			t.Errorf("%q: %q, %v", content, got, err)
+		}
+	}
+}
