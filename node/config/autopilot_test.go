@@ -8,8 +8,7 @@ import (
 func TestAutopilotFlagsAreChecked(t *testing.T) {
 	const auto = "--initial-cluster-state=auto"
 	for flags, want := range map[string]string{
-		auto:                               "set a secret --initial-cluster-token",
-		auto + " --initial-cluster-token=": "set a secret --initial-cluster-token",
+		auto: "set a secret --initial-cluster-token",
 		auto + " --peer-auto-tls --listen-peer-urls=https://localhost:2380 --initial-advertise-peer-urls=https://localhost:2380": "set a secret --initial-cluster-token",
 		auto + " --initial-cluster-token=s --name=" + strings.Repeat("n", maxAutoName+1):                                         "requires a --name",
 		"--remove-dead-members-after=9s": "at least 10 election timeouts",

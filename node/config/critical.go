@@ -1,14 +1,11 @@
 package config
 
 import (
-	"bytes"
 	"fmt"
 	"net"
 	"net/url"
 	"slices"
 	"strings"
-
-	"go.yaml.in/yaml/v2"
 )
 
 // A critical setting protects the cluster or has an irreversible effect. It takes effect beside a configuration file too, or Parse fails.
@@ -65,53 +62,4 @@ func (p *parser) besideFile(env map[string]string) (ignored []string) {
 		}
 	}
 	return ignored
-}
-
-// checkNothingDropped rejects a file in which the decoder would skip a critical setting. It reads only the first
-// document, and the last of repeated keys.
-func (p *parser) checkNothingDropped(file []byte) error {
-	decoder := yaml.NewDecoder(bytes.NewReader(file))
-	var e extent // unlike checkExtent, this sees repeated keys and later documents
-	for later := false; ; later = true {
-		var document yaml.MapSlice
-		if more := decoder.Decode(&document) == nil; !more {
-			return nil
-		}
-		if err := e.add(document, 0); err != nil {
-			return err
-		}
-		if key := p.dropped("", document, later); key != "" {
-			return fmt.Errorf("%s appears more than once, or after a --- line; set it once, in the first document", key)
-		}
-	}
-}
-
-// dropped returns a critical key or section that is repeated with another value, or is in a later document.
-func (p *parser) dropped(section string, items yaml.MapSlice, later bool) string {
-	seen := make(map[string]string)
-	for _, item := range items {
-		key, value := section+fmt.Sprint(item.Key), ""
-		critical := slices.ContainsFunc(p.options, func(o *option) bool { return o.critical && strings.HasPrefix(asKey(o)+".", key+".") })
-		if critical {
-			value = fmt.Sprint(item.Value)
-		}
-		if before, repeated := seen[key]; critical && (later || repeated && before != value) {
-			return key
-		}
-		seen[key] = value
-		nested, _ := item.Value.(yaml.MapSlice)
-		if key := p.dropped(key+".", nested, later); key != "" {
-			return key
-		}
-	}
-	return ""
-}
-
-// warnOfEmptyToken reports a token variable that is set but empty, which otherwise counts as unset.
-func (c *Config) warnOfEmptyToken(environ []string) {
-	for _, prefix := range envPrefixes {
-		if name := envName(prefix, "initial-cluster-token"); c.ClusterToken == DefaultClusterToken && slices.Contains(environ, name+"=") {
-			c.warn(name, "is empty, so a new cluster gets the public default token")
-		}
-	}
 }

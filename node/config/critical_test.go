@@ -86,13 +86,6 @@ func TestCriticalSettingsAreNeverDropped(t *testing.T) {
 	}
 }
 
-// The shell sets an empty variable if $(cat cluster.token) fails.
-func TestEmptyTokenWarns(t *testing.T) {
-	if c := parse(t, []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN="}); !strings.Contains(fmt.Sprint(c.Warnings), "public default") {
-		t.Errorf("warnings %q", c.Warnings)
-	}
-}
-
 func TestPeerCertificatesOnAPlainURLWarn(t *testing.T) {
 	if c := parse(t, nil, "--peer-trusted-ca-file=ca", "--listen-peer-urls=http://0.0.0.0:1"); !strings.Contains(fmt.Sprint(c.Warnings), "does not use TLS") {
 		t.Errorf("warnings %q", c.Warnings)

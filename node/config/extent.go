@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"go.yaml.in/yaml/v2"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
@@ -14,42 +14,26 @@ const (
 	maxFileKeys = 1024
 	// maxKeyBytes bounds a key together with the sections around it.
 	maxKeyBytes = 1024
+	// maxDepth also ends an alias that refers to a collection around itself.
+	maxDepth = 64
 )
 
 // extent measures the documents of a file with their aliases expanded. A small file can repeat a long value many times.
-type extent struct{ keys, bytes int }
-
-// checkExtent rejects a file that would be expensive to convert. It leaves syntax errors to the conversion.
-func checkExtent(file []byte) error {
-	var document any
-	_ = yaml.Unmarshal(file, &document)
-	return new(extent).add(document, 0)
+type extent struct {
+	keys, bytes int
+	// aliased receives the nodes to which an alias refers.
+	aliased map[*yaml.Node]bool
 }
 
-// add counts a value whose key has keyBytes.
-func (e *extent) add(value any, keyBytes int) error {
-	e.bytes++
-	switch v := value.(type) {
-	case string:
-		e.bytes += len(v)
-	case []any:
-		for _, element := range v {
-			if err := e.add(element, keyBytes); err != nil {
-				return err
-			}
-		}
-	case map[any]any:
-		for key, inner := range v {
-			if err := e.addSetting(key, inner, keyBytes); err != nil {
-				return err
-			}
-		}
-	case yaml.MapSlice:
-		for _, item := range v {
-			if err := e.addSetting(item.Key, item.Value, keyBytes); err != nil {
-				return err
-			}
-		}
+// add counts a node whose key has keyBytes, and fails if the file exceeds a limit.
+func (e *extent) add(n *yaml.Node, keyBytes, depth int) error {
+	if n.Kind == yaml.AliasNode {
+		n = n.Alias
+		e.aliased[n] = true
+	}
+	e.bytes += 1 + len(n.Value)
+	if n.Kind == yaml.MappingNode {
+		e.keys += len(n.Content) / 2
 	}
 	switch {
 	case e.keys > maxFileKeys:
@@ -58,15 +42,17 @@ func (e *extent) add(value any, keyBytes int) error {
 		return fmt.Errorf("a key is longer than %d bytes; remove it", maxKeyBytes)
 	case e.bytes > bounded.Settings:
 		return errors.New("its aliases expand to more than 1 MiB; remove them")
+	case depth > maxDepth:
+		return fmt.Errorf("line %d is nested more than %d levels deep; remove it", n.Line, maxDepth)
+	}
+	for i, inner := range n.Content {
+		innerBytes := keyBytes
+		if n.Kind == yaml.MappingNode && i%2 == 1 {
+			innerBytes += len(resolved(n.Content[i-1]).Value)
+		}
+		if err := e.add(inner, innerBytes, depth+1); err != nil {
+			return err
+		}
 	}
 	return nil
-}
-
-// addSetting counts a key and its value in a section whose key has sectionBytes.
-func (e *extent) addSetting(key, value any, sectionBytes int) error {
-	e.keys++
-	if err := e.add(key, sectionBytes); err != nil {
-		return err
-	}
-	return e.add(value, sectionBytes+len(fmt.Sprint(key)))
 }

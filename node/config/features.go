@@ -44,7 +44,7 @@ func gates(p *string) value {
 	return &scalar[string]{p: p, parse: func(s string) (string, error) {
 		_, err := parseGates(s)
 		return s, err
-	}, format: same, k: kindText}
+	}, format: same, k: kindList}
 }
 
 // finishFeatures reads --feature-gates. A feature's own setting overrides that of its group.

@@ -1,15 +1,12 @@
 package config
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/redact"
@@ -17,67 +14,39 @@ import (
 
 // file applies the settings of a configuration file. It fails only if the whole file is unusable.
 func (p *parser) file(path string) error {
-	b, err := bounded.ReadFile(path, bounded.Settings)
+	text, err := bounded.ReadText(path, bounded.Settings)
 	if err != nil {
 		return fmt.Errorf("read configuration file: %w", err)
 	}
-	settings, err := decodeFile(b)
+	d, err := parseDocument(text)
 	if err == nil {
-		err = p.checkNothingDropped(b)
+		err = p.checkRepeats("", d.root)
 	}
 	if err != nil {
-		return fmt.Errorf("parse configuration file %s: %w", path, oneLine(err))
+		return fmt.Errorf("parse configuration file %s: %s", path, bounded.Excerpt(redact.URLs(strings.Join(strings.Fields(err.Error()), " "))))
 	}
-	if len(settings) == 0 {
+	if len(d.root.Content) == 0 {
 		p.strange = append(p.strange, Warning{
 			Setting: "--config-file",
 			Text:    path + " has no settings, so the node starts with the defaults; check that the file is complete",
 		})
 	}
-	p.fileSettings("", settings)
+	p.fileSettings(d, "", d.root)
+	p.reject(p.config.checkConvertedDir(entries(d.root)))
 	return nil
 }
 
-// decodeFile returns the top level of a YAML or JSON document. Numbers keep
-// their digits, as json.Number.
-func decodeFile(b []byte) (map[string]any, error) {
-	if err := checkExtent(b); err != nil {
-		return nil, err
-	}
-	j, err := yaml.YAMLToJSON(b)
-	if err != nil {
-		return nil, err
-	}
-	d := json.NewDecoder(bytes.NewReader(j))
-	d.UseNumber()
-	var doc any
-	if err := d.Decode(&doc); err != nil {
-		return nil, err
-	}
-	switch doc := doc.(type) {
-	case map[string]any:
-		return doc, nil
-	case nil:
-		return nil, nil
-	}
-	return nil, errors.New("the document is not a map of settings")
-}
-
-// oneLine returns err with its text in one short line.
-func oneLine(err error) error {
-	return errors.New(bounded.Excerpt(redact.URLs(strings.Join(strings.Fields(err.Error()), " "))))
-}
-
 // fileSettings applies the settings of one level of the file, whose keys begin with prefix.
-func (p *parser) fileSettings(prefix string, level map[string]any) {
+func (p *parser) fileSettings(d *document, prefix string, section *yaml.Node) {
+	level := entries(section)
 	for _, key := range slices.Sorted(maps.Keys(level)) {
-		v := level[key]
+		e := level[key]
 		o := p.keyOption(prefix + key)
 		if o == nil {
-			if inner, ok := v.(map[string]any); ok && prefix == "" {
-				p.fileSettings(key+".", inner)
+			if inner := resolved(e.value); inner.Kind == yaml.MappingNode && prefix == "" {
+				p.fileSettings(d, key+".", inner)
 			} else {
-				p.noteMisspelledKey(prefix, key, v)
+				p.noteMisspelledKey(prefix, key, flatten(e.value))
 				p.warnOfUnknown(prefix+key, "unknown configuration key"+p.keyHint(prefix+key))
 			}
 			continue
@@ -85,11 +54,13 @@ func (p *parser) fileSettings(prefix string, level map[string]any) {
 		if _, made := p.made[o.name]; made && currentKey(key) != key {
 			continue // the current spelling wins
 		}
-		switch s, err := fileText(v, o.value.kind()); {
+		switch s, err := d.flagText(e, o); {
 		case err != nil:
-			p.reject(fmt.Errorf("invalid value for %s: %w", prefix+key, err))
-		case s != "": // an empty value counts as absent
+			p.reject(fmt.Errorf("invalid value for %s on line %d: %w", prefix+key, e.key.Line, err))
+		case s != "":
 			p.reject(p.set(o, prefix+key, s))
+		case o.name == tokenOption: // any other empty value counts as absent
+			p.emptyToken = key
 		}
 	}
 }
@@ -107,34 +78,24 @@ func (p *parser) keyOption(key string) *option {
 	return nil
 }
 
-// fileText returns a value of the file as a flag would have it.
-func fileText(v any, k kind) (string, error) {
-	switch v := v.(type) {
-	case nil:
-		return "", nil
-	case string:
-		return v, nil
-	case bool:
-		return fmt.Sprint(v), nil
-	case json.Number:
-		if k == kindDuration {
-			return v.String() + "ns", nil
+// checkRepeats rejects a critical key or section that is repeated with another value. For other keys the last one wins, as in etcd.
+func (p *parser) checkRepeats(prefix string, section *yaml.Node) error {
+	seen := make(map[string]string)
+	for pair := range slices.Chunk(section.Content, 2) {
+		key, value := prefix+resolved(pair[0]).Value, resolved(pair[1])
+		if !slices.ContainsFunc(p.options, func(o *option) bool { return o.critical && strings.HasPrefix(asKey(o)+".", key+".") }) {
+			continue
 		}
-		return v.String(), nil
-	case []any:
-		words := make([]string, len(v))
-		for i, x := range v {
-			w, ok := x.(string)
-			if !ok {
-				return "", fmt.Errorf("element %d of the list is not a string", i)
+		text := flatten(value)
+		if before, repeated := seen[key]; repeated && before != text {
+			return fmt.Errorf("%s appears more than once; set it once", key)
+		}
+		seen[key] = text
+		if value.Kind == yaml.MappingNode {
+			if err := p.checkRepeats(key+".", value); err != nil {
+				return err
 			}
-			words[i] = w
 		}
-		return strings.Join(words, ","), nil
 	}
-	b, err := json.Marshal(v)
-	if err != nil {
-		return "", fmt.Errorf("encode value: %w", err)
-	}
-	return string(b), nil
+	return nil
 }

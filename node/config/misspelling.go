@@ -89,8 +89,7 @@ func (p *parser) noteMisspelledVariable(variable, text string) {
 }
 
 // noteMisspelledKey records an unknown key if it was meant as a critical setting. section is empty or ends in a dot.
-func (p *parser) noteMisspelledKey(section, key string, v any) {
-	text, _ := fileText(v, kindText) // a value that no setting accepts counts as empty
+func (p *parser) noteMisspelledKey(section, key, text string) {
 	side, _, _ := strings.Cut(section, "-")
 	o := p.criticalMeant(text, section+key, side+key, key)
 	if o == nil {
@@ -112,7 +111,7 @@ func (p *parser) warnOfUnknown(setting, text string) {
 
 // valueHint keeps an operator from making the path of a token file the token.
 func (o *option) valueHint() string {
-	if o.name == "initial-cluster-token" {
+	if o.name == tokenOption {
 		return " (with the token itself, not a path)"
 	}
 	return ""

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -74,8 +75,10 @@ const (
 // never is option.asks of a setting that asks for nothing by itself.
 func never(string) bool { return false }
 
-// asksProxy reports whether etcd's old proxy is asked for; YAML takes a bare off for false.
-func asksProxy(mode string) bool { return !slices.Contains([]string{"", "off", "false"}, mode) }
+// asksProxy reports whether etcd's old proxy is asked for.
+func asksProxy(mode string) bool {
+	return !slices.Contains([]string{"", "off", "no", "false"}, strings.ToLower(mode))
+}
 
 // asksDiscovery reports whether the section of a file names a discovery service.
 func asksDiscovery(section string) bool {
@@ -170,17 +173,17 @@ func (c *Config) clusterOptions() []option {
 	return []option{
 		{name: "advertise-client-urls", value: urls(&c.AdvertiseClientURLs), help: "Client URLs to publish in the member list; required with --listen-client-urls"},
 		{name: "initial-advertise-peer-urls", value: urls(&c.AdvertisePeerURLs), help: "Peer URLs at which other nodes reach this node"},
-		{name: "initial-cluster", value: text(&c.initialCluster), help: "Initial members as name=peer-URL,...; must be the same on every node and is ignored after the first start (default: this node only)"},
+		{name: "initial-cluster", value: pairs(&c.initialCluster), help: "Initial members as name=peer-URL,...; must be the same on every node and is ignored after the first start (default: this node only)"},
 		{name: "initial-cluster-state", value: choice(&c.ClusterState, NewCluster, ExistingCluster, AutoCluster), help: "Whether a node without data creates a cluster (new), joins one after etcdctl member add (existing), or asks its peers and adds itself (auto)"},
 		{name: "allow-empty-cluster", value: toggle(&c.AllowEmptyCluster), help: "Let a node without data create an empty cluster although --backup-url has backups or cannot be listed, or a member called it before its restart; revisions then start at the restore clock"},
 		{name: "auto-repair", value: toggle(&c.AutoRepair), help: "Set damaged data aside and rejoin as a new member if every shard has a quorum without this node; requires the state auto"},
 		{name: "remove-dead-members-after", value: duration(&c.RemoveDeadAfter), help: "Remove a member that has been unreachable for this long (0: never)"},
 		{name: "min-members", value: number(&c.MinMembers, 1, math.MaxInt32), help: "Number of voting members that --remove-dead-members-after always leaves"},
-		{name: "initial-cluster-token", value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
+		{name: tokenOption, value: text(&c.ClusterToken), help: "Token that identifies a new cluster; the secret for peer authentication is derived from it"},
 		{name: "change-cluster-token", value: toggle(&c.ChangeClusterToken), help: "Accept --initial-cluster-token beside the token of the existing cluster, and drop the old one when all members have the new one"},
-		{name: "initial-splits", value: text(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
+		{name: "initial-splits", value: keyList(&c.initialSplits), help: "Comma-separated split keys that divide a new cluster's keyspace into shards (\\xNN escapes a byte); latchkey shard changes them later"},
 		{name: "replication-factor", value: number(&c.ReplicationFactor, 0, maxReplicationFactor), help: "Number of nodes that hold each shard of a new cluster (0: every node); latchkey placement changes it later"},
-		{name: "preferred-leaders", value: text(&c.PreferredLeaders), help: "Ordered list of the zones and nodes that should lead all shards, such as node=n1,zone=east; applies once, and latchkey placement changes it later"},
+		{name: "preferred-leaders", value: pairs(&c.PreferredLeaders), help: "Ordered list of the zones and nodes that should lead all shards, such as node=n1,zone=east; applies once, and latchkey placement changes it later"},
 		{name: "zone", value: text(&c.Zone), help: "Failure domain of this node, such as a rack or an availability zone; the replicas of a shard are spread over zones"},
 		{name: "zone-file", value: text(&c.zoneFile), help: "File that holds the value of --zone, which the node reads at startup"},
 		{name: "strict-reconfig-check", value: toggle(&c.StrictReconfigCheck), help: "Reject membership changes that would leave fewer than a quorum of members started and reachable"},
@@ -225,7 +228,7 @@ func (c *Config) securityOptions() []option {
 		{name: "skip-client-san-verification", fileOnly: true, value: unreadToggle(false), key: client + "skip-client-san-verification", idle: "client certificates are never checked against the client's address"},
 		{name: "cors", value: origins(&c.CORS), help: "Comma-separated origins whose web pages may use the JSON APIs (default: same origin only; * or an explicit empty list: all)"},
 		{name: "host-whitelist", value: words(&c.HostWhitelist), help: "Comma-separated Host header values accepted on HTTP requests without TLS (* or empty: all)"},
-		{name: "auth-token", value: text(&c.AuthToken), help: "Auth token type: simple, or jwt,sign-method=<RS256, ES256, HS256...>,pub-key=<file>,priv-key=<file>,ttl=<duration>"},
+		{name: "auth-token", value: pairs(&c.AuthToken), help: "Auth token type: simple, or jwt,sign-method=<RS256, ES256, HS256...>,pub-key=<file>,priv-key=<file>,ttl=<duration>"},
 		{name: "auth-token-ttl", value: seconds(&c.AuthTokenTTL), help: "Lifetime of a simple token in seconds, counted from its last use (0: 300)"},
 		{name: "bcrypt-cost", value: number(&c.BcryptCost, 0, math.MaxInt), help: "Cost factor for bcrypt password hashes, from 4 to 31"},
 	}...)

@@ -53,6 +53,7 @@ func Parse(args, environ []string) (*Config, error) {
 		return nil, ErrVersion
 	}
 	validate := p.config.Validate
+	p.noteEmptyTokenVariable(environ)
 	switch complete := p.run(environment(environ)); {
 	case !complete:
 		return nil, p.problems[0]
@@ -60,7 +61,6 @@ func Parse(args, environ []string) (*Config, error) {
 		return nil, &UsageError{Err: errors.Unwrap(p.problems[0]), Partial: p.config}
 	}
 	p.config.Validate, p.config.Problems = validate, p.problems
-	p.config.warnOfEmptyToken(environ)
 	return p.config, nil
 }
 
@@ -80,6 +80,8 @@ type parser struct {
 	made map[string]string
 	// flagTexts has the values on the command line, by option.
 	flagTexts map[string]string
+	// emptyToken names a variable or key that gives the cluster token no value, if there is one.
+	emptyToken string
 	// strange lists the unknown settings.
 	strange []Warning
 	// misspellings are checked after all settings have been read.
@@ -273,6 +275,9 @@ func (p *parser) finish() (problems []error) {
 		default:
 			warnings = append(warnings, Warning{Setting: setting, Text: "has no effect: " + o.idle})
 		}
+	}
+	if err := p.checkToken(); err != nil {
+		problems = append(problems, err)
 	}
 	problems = append(problems, p.config.finish(p.made)...)
 	p.checkMisspellings() // these come first, because they may explain the other problems

@@ -385,8 +385,8 @@ func TestFileErrors(t *testing.T) {
 		"- a\n- b":                          "not a map of settings",
 		"max-txn-ops: many":                 `invalid value "many" for max-txn-ops`,
 		"max-txn-ops: 1.5":                  `invalid value "1.5" for max-txn-ops`,
-		"log-outputs: [1]":                  "element 0 of the list is not a string",
-		"name: {a: b}\nmax-txn-ops: {}":     `invalid value "{}" for max-txn-ops`,
+		"log-outputs: [[a]]":                "element 0 of the list is not a string",
+		"max-txn-ops: {}":                   "invalid value for max-txn-ops on line 1",
 		"election-timeout: 100":             "at least 5 times",
 		"listen-client-urls: http://[::]:1": "--advertise-client-urls is required",
 	} {

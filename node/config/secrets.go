@@ -10,6 +10,31 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/redact"
 )
 
+// tokenOption is the only setting whose value is a secret.
+const tokenOption = "initial-cluster-token"
+
+// noteEmptyTokenVariable records a token variable that is set but empty, as after a failed $(cat FILE).
+func (p *parser) noteEmptyTokenVariable(environ []string) {
+	for _, prefix := range envPrefixes {
+		if name := envName(prefix, tokenOption); slices.Contains(environ, name+"=") {
+			p.emptyToken = name
+		}
+	}
+}
+
+// checkToken rejects a blank token. It also rejects an empty variable or key that would leave the public default in effect.
+func (p *parser) checkToken() error {
+	setting, made := p.made[tokenOption]
+	if !made {
+		setting = p.emptyToken
+	}
+	if setting == "" || made && strings.TrimSpace(p.config.ClusterToken) != "" {
+		return nil
+	}
+	return fmt.Errorf("%s is empty; set it to a long random token, or remove it. "+
+		"To give an existing cluster a new token, also pass --change-cluster-token", setting)
+}
+
 // invalidValue returns the error for a value that parse rejected with err. Parsers quote parts of their
 // input, so if the value may hold a secret, the reason comes from parsing the masked value.
 func invalidValue(setting, value string, err error, parse func(string) error) error {

@@ -185,7 +185,7 @@ func cipherSuites(p *[]uint16) value {
 		if s == "" {
 			return nil, nil
 		}
-		return tlsutil.GetCipherSuites(strings.Split(s, ","))
+		return tlsutil.GetCipherSuites(splitTrimmed(s, ","))
 	}
 	format := func(ids []uint16) string {
 		names := make([]string, len(ids))
@@ -194,5 +194,5 @@ func cipherSuites(p *[]uint16) value {
 		}
 		return strings.Join(names, ",")
 	}
-	return &scalar[[]uint16]{p: p, parse: parse, format: format, k: kindText}
+	return &scalar[[]uint16]{p: p, parse: parse, format: format, k: kindList}
 }

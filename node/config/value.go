@@ -33,6 +33,10 @@ const (
 	kindSwitch
 	// kindDuration is in nanoseconds if a file gives a number.
 	kindDuration
+	// kindNumber is a whole number, which a file may write as a float.
+	kindNumber
+	// kindList has elements separated by commas, which a file may write as a sequence.
+	kindList
 )
 
 // scalar is a value of type T.
@@ -74,6 +78,32 @@ func text(p *string) value {
 
 func same(s string) string { return s }
 
+// keyList takes a comma-separated list in which spaces are significant.
+func keyList(p *string) value {
+	return &scalar[string]{p: p, parse: func(s string) (string, error) { return s, nil }, format: same, k: kindList}
+}
+
+// pairs takes name=value,... and drops the spaces around each name and value.
+func pairs(p *string) value {
+	parse := func(s string) (string, error) {
+		all := strings.Split(s, ",")
+		for i, pair := range all {
+			all[i] = strings.Join(splitTrimmed(pair, "="), "=")
+		}
+		return strings.Join(all, ","), nil
+	}
+	return &scalar[string]{p: p, parse: parse, format: same, k: kindList}
+}
+
+// splitTrimmed is strings.Split without the spaces around each part.
+func splitTrimmed(s, separator string) []string {
+	parts := strings.Split(s, separator)
+	for i, part := range parts {
+		parts[i] = strings.TrimSpace(part)
+	}
+	return parts
+}
+
 func toggle(p *bool) value {
 	return &scalar[bool]{p: p, parse: parseBool, format: strconv.FormatBool, k: kindSwitch}
 }
@@ -99,7 +129,7 @@ func number[T integer](p *T, low, high T) value {
 		}
 		return n, nil
 	}
-	return &scalar[T]{p: p, parse: parse, format: func(n T) string { return fmt.Sprint(n) }, k: kindText}
+	return &scalar[T]{p: p, parse: parse, format: func(n T) string { return fmt.Sprint(n) }, k: kindNumber}
 }
 
 var errInteger = errors.New("not an integer in range")
@@ -141,7 +171,7 @@ func milliseconds(p *time.Duration) value {
 		return time.Duration(n) * time.Millisecond, nil
 	}
 	format := func(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
-	return &scalar[time.Duration]{p: p, parse: parse, format: format, k: kindText}
+	return &scalar[time.Duration]{p: p, parse: parse, format: format, k: kindNumber}
 }
 
 // seconds takes whole seconds.
@@ -155,7 +185,7 @@ func seconds(p *time.Duration) value {
 		return time.Duration(n) * time.Second, nil
 	}
 	format := func(d time.Duration) string { return strconv.FormatInt(int64(d/time.Second), 10) }
-	return &scalar[time.Duration]{p: p, parse: parse, format: format, k: kindText}
+	return &scalar[time.Duration]{p: p, parse: parse, format: format, k: kindNumber}
 }
 
 // choice takes one of the given words.
@@ -210,7 +240,7 @@ func origins(p *[]string) value {
 		return slices.Compact(all), nil
 	}
 	format := func(w []string) string { return strings.Join(w, ",") }
-	return &scalar[[]string]{p: p, parse: parse, format: format, k: kindText}
+	return &scalar[[]string]{p: p, parse: parse, format: format, k: kindList}
 }
 
 // list takes words separated by commas, at least one.
@@ -219,7 +249,7 @@ func list(p *[]string) value { return listOf(p) }
 func listOf(p *[]string) *scalar[[]string] {
 	parse := func(s string) ([]string, error) {
 		var words []string
-		for w := range strings.SplitSeq(s, ",") {
+		for _, w := range splitTrimmed(s, ",") {
 			if w == "" {
 				return nil, errors.New("must be a comma-separated list")
 			}
@@ -229,7 +259,7 @@ func listOf(p *[]string) *scalar[[]string] {
 		}
 		return words, nil
 	}
-	return &scalar[[]string]{p: p, parse: parse, format: func(w []string) string { return strings.Join(w, ",") }, k: kindText}
+	return &scalar[[]string]{p: p, parse: parse, format: func(w []string) string { return strings.Join(w, ",") }, k: kindList}
 }
 
 // urls takes URLs separated by commas. An empty text means none.
@@ -240,7 +270,7 @@ func urls(p *types.URLs) value {
 		}
 		return parseURLs(s)
 	}
-	return &scalar[types.URLs]{p: p, parse: parse, format: types.URLs.String, k: kindText}
+	return &scalar[types.URLs]{p: p, parse: parse, format: types.URLs.String, k: kindList}
 }
 
 func parseURLs(s string) (types.URLs, error) {

@@ -16,10 +16,10 @@ func (c *Config) readZone() error {
 	if c.Zone != "" {
 		return errors.New("--zone and --zone-file are mutually exclusive")
 	}
-	content, err := bounded.ReadFile(c.zoneFile, bounded.Settings)
+	content, err := bounded.ReadText(c.zoneFile, bounded.Settings)
 	if err != nil {
 		return fmt.Errorf("read --zone-file: %w", err)
 	}
-	c.Zone = strings.TrimSpace(string(content))
+	c.Zone = strings.TrimSpace(content)
 	return nil
 }
