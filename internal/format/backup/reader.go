@@ -85,7 +85,7 @@ func parse(r io.Reader, size int64, c Contents) (Summary, error) {
 			return in.summary, err
 		}
 	}
-	padding, err := io.ReadAll(in.in)
+	padding, err := io.ReadAll(io.LimitReader(in.in, Align))
 	if err != nil {
 		return in.summary, err
 	}
@@ -128,7 +128,7 @@ func (r *reader) head() error {
 	default:
 		return ErrForeign
 	}
-	if _, err := r.body(uint64(len(magic))); err != nil {
+	if _, err := r.extend(nil, len(magic)); err != nil {
 		return err
 	}
 	rev, err := binary.ReadUvarint(r)
@@ -156,7 +156,7 @@ func (r *reader) record() (end bool, err error) {
 	if err != nil {
 		return false, ended(err)
 	}
-	body, err := r.body(size)
+	body, err := r.body(letter, size)
 	if err != nil {
 		return false, err
 	}
@@ -236,23 +236,6 @@ func hand[Message proto.Message](body []byte, m Message, to func(Message) error)
 		return nil
 	}
 	return to(m)
-}
-
-// body reads size bytes, which are valid until the next call.
-func (r *reader) body(size uint64) ([]byte, error) {
-	if size > uint64(max(r.left, 0)) {
-		return nil, fmt.Errorf("%w: the last record is incomplete", ErrCut)
-	}
-	if uint64(cap(r.buf)) < size {
-		r.buf = make([]byte, size)
-	}
-	body := r.buf[:size]
-	if _, err := io.ReadFull(r.in, body); err != nil {
-		return nil, ended(err)
-	}
-	r.left -= int64(size)
-	_, err := r.sum.Write(body)
-	return body, err
 }
 
 // ReadByte reads one byte.
