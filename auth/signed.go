@@ -11,11 +11,13 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 )
 
 // The options of signed tokens.
@@ -50,11 +52,15 @@ func newSigned(options map[string]string) (t Tokens, ignored []string, err error
 	if s.method == nil {
 		return nil, nil, fmt.Errorf("%w: %s must be a method such as RS256, ES256 or HS256", ErrOptions, optionMethod)
 	}
-	public, err := readKey(options, optionPublic)
+	readPublic, readPrivate := pemfile.PublicKey, pemfile.PrivateKey
+	if _, shared := s.method.(*jwt.SigningMethodHMAC); shared {
+		readPublic, readPrivate = readBytes, readSharedKey
+	}
+	public, err := readKey(options, optionPublic, readPublic)
 	if err != nil {
 		return nil, nil, err
 	}
-	private, err := readKey(options, optionPrivate)
+	private, err := readKey(options, optionPrivate, readPrivate)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,11 +75,11 @@ func newSigned(options map[string]string) (t Tokens, ignored []string, err error
 	return s, ignored, nil
 }
 
-func readKey(options map[string]string, name string) ([]byte, error) {
+func readKey(options map[string]string, name string, read func(path string) ([]byte, error)) ([]byte, error) {
 	if options[name] == "" {
 		return nil, nil
 	}
-	text, err := bounded.ReadFile(options[name], bounded.Certificates)
+	text, err := read(options[name])
 	if err != nil {
 		if path, ok := errors.AsType[*os.PathError](err); ok {
 			err = path.Err // the path may be the key itself, passed by mistake
@@ -83,7 +89,22 @@ func readKey(options map[string]string, name string) ([]byte, error) {
 	return text, nil
 }
 
+func readBytes(path string) ([]byte, error) { return bounded.ReadFile(path, bounded.Certificates) }
+
+// emptyLines has the bytes of a text file that holds only white space, in any encoding.
+const emptyLines = " \t\r\n\x00\xef\xbb\xbf\xfe\xff"
+
+// readSharedKey returns the file's exact bytes, as etcd and other issuers of tokens do. The key may be binary.
+func readSharedKey(path string) ([]byte, error) {
+	key, err := readBytes(path)
+	if err == nil && !slices.ContainsFunc(key, func(b byte) bool { return strings.IndexByte(emptyLines, b) < 0 }) {
+		return nil, errEmptyKey
+	}
+	return key, err
+}
+
 var (
+	errEmptyKey    = errors.New("it is empty; write a long random key to it")
 	errNoKey       = errors.New("key is missing")
 	errKeyMismatch = errors.New("public and private keys do not match")
 	errMethod      = errors.New("signing method is not supported")
