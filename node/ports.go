@@ -20,6 +20,7 @@ func (n *Node) openTLS(o *Options) error {
 		return err
 	}
 	n.tls = secure.Serving
+	n.life.Go(secure.Watch)
 	n.metrics.ClientExpiry.Follow(secure.Expires)
 	return nil
 }
@@ -27,10 +28,14 @@ func (n *Node) openTLS(o *Options) error {
 // openPeerTLS loads the peer certificates.
 func (n *Node) openPeerTLS(o *Options) (ports.PeerTLS, error) {
 	secure, err := ports.LoadPeerTLS(o.Config, o.Log)
+	if err != nil {
+		return secure, err
+	}
+	n.life.Go(secure.Watch)
 	if secure.Expires != nil {
 		n.metrics.PeerExpiry.Follow(secure.Expires)
 	}
-	return secure, err
+	return secure, nil
 }
 
 // openProbes starts serving metrics and health, unless they are served already.

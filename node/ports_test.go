@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/metrics"
@@ -36,7 +37,8 @@ func TestCertificateExpiryMetric(t *testing.T) {
 	testcert.WritePair(t, f.Path("shown"), shown)
 	settings := f.Settings
 	settings.ShownCertFile, settings.ShownKeyFile = f.Path("shown.pem"), f.Path("shown.key")
-	n := &Node{metrics: metrics.New()}
+	n := &Node{metrics: metrics.New(), life: lifetime.New(t.Context())}
+	defer n.life.Stop()
 	c := &config.Config{PeerTLS: settings, ListenPeerURLs: types.URLs{{Scheme: "https"}}}
 	_, err := n.openPeerTLS(&Options{Config: c, Log: slog.New(slog.DiscardHandler)})
 	check(t, err)

@@ -154,7 +154,7 @@ func (n *tlsNode) tlsConfig(sans ...string) *tls.Config {
 func (n *tlsNode) caller(sans ...string) Config {
 	return Config{
 		Secret: []byte("secret"), Node: 2, Timeout: testTimeout, Log: slog.New(slog.DiscardHandler),
-		TLS: func() (*tls.Config, error) { return n.tlsConfig(sans...), nil },
+		TLS: func(conn net.Conn, _ string) (*tls.Conn, error) { return tls.Client(conn, n.tlsConfig(sans...)), nil },
 	}
 }
 

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -118,26 +117,17 @@ func (m *Mesh) dial(ctx context.Context, e endpoint) (net.Conn, error) {
 	if err != nil || u.Scheme == "http" || u.Scheme == "unix" {
 		return conn, err
 	}
-	cfg, err := m.clientTLS()
+	if m.cfg.TLS == nil {
+		return nil, errors.Join(errNoTLS, conn.Close())
+	}
+	secure, err := m.cfg.TLS(conn, u.Hostname())
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	if cfg.ServerName == "" {
-		cfg.ServerName = u.Hostname()
-	}
-	secure := tls.Client(conn, cfg)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		return nil, errors.Join(err, conn.Close())
+		return nil, errors.Join(err, secure.NetConn().Close())
 	}
 	return secure, nil
-}
-
-// clientTLS returns the TLS configuration for an outgoing connection.
-func (m *Mesh) clientTLS() (*tls.Config, error) {
-	if m.cfg.TLS == nil {
-		return nil, errNoTLS
-	}
-	return m.cfg.TLS()
 }
 
 // receive returns the next message that is not a heartbeat.

@@ -19,7 +19,7 @@ type TLS struct {
 	// certificate.
 	TrustedCAFile  string
 	ClientCertAuth bool
-	// CRLFile lists certificates of clients that are revoked, in DER.
+	// CRLFile lists certificates of clients that are revoked, in DER or PEM.
 	CRLFile string
 	// AllowedCNs and AllowedHostnames are the names of which a client's certificate
 	// must carry one; at most one of the lists is given.
@@ -53,7 +53,7 @@ func (c *Config) tlsOptions() []option {
 		{name: "key-file", value: text(&t.KeyFile), key: client + "key-file", help: "Private key for the preceding certificate"},
 		{name: "trusted-ca-file", value: text(&t.TrustedCAFile), key: client + "trusted-ca-file", help: "CA certificates for verifying clients; if set, clients must present a certificate"},
 		{name: "client-cert-auth", value: toggle(&t.ClientCertAuth), key: client + "client-cert-auth", help: "Require a client certificate, and use its common name as the user if the request has no auth token"},
-		{name: "client-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for clients, in DER format; read for each connection"},
+		{name: "client-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for clients, in DER or PEM format; when the file changes, the node closes the connections that it revokes"},
 		{name: "client-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: client + "allowed-hostname", help: "Comma-separated host names; a client certificate must be valid for one of them"},
 		{name: "client-cert-allowed-cn", fileOnly: true, value: words(&t.AllowedCNs), key: client + "allowed-cn", help: "Common names allowed in client certificates"},
 		{name: "auto-tls", value: toggle(&t.Auto), key: client + "auto-tls", help: "Generate a self-signed server certificate if none is given"},
@@ -79,7 +79,7 @@ func (c *Config) peerTLSOptions() []option {
 		{name: "peer-cert-allowed-hostname", value: words(&t.AllowedHostnames), key: peer + "allowed-hostname", help: "Comma-separated host names; a peer certificate must be valid for one of them"},
 		{name: "peer-skip-client-san-verification", value: toggle(&t.AnyAddress), key: peer + "skip-client-san-verification", help: "Accept peers whose address is not among their certificate's subject alternative names"},
 		{name: "peer-verify-client-san", value: toggle(&t.VerifyAddress), key: peer + "verify-client-san", help: "Reject such peers even if the cluster was created by a release without this check; other clusters reject them by default"},
-		{name: "peer-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for peers, in DER format; read for each connection"},
+		{name: "peer-crl-file", value: text(&t.CRLFile), key: noKey, help: "Certificate revocation list for peers, in DER or PEM format; when the file changes, the node closes the connections that it revokes"},
 	}
 }
 

@@ -1,201 +1,152 @@
 package ports
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
-	"sync"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"golang.org/x/time/rate"
 
-	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 	"github.com/latchkey-db/latchkey/node/config"
 )
 
-// tlsInfo translates TLS settings for etcd's library. If they ask for a self-signed certificate, it creates one for
-// hosts in dir.
-func tlsInfo(t *config.TLS, dir string, hosts []string, log *slog.Logger) (transport.TLSInfo, error) {
-	info := transport.TLSInfo{
-		CertFile: t.CertFile, KeyFile: t.KeyFile, TrustedCAFile: t.TrustedCAFile, ClientCertAuth: t.ClientCertAuth,
-		CRLFile: t.CRLFile, AllowedCNs: t.AllowedCNs, AllowedHostnames: t.AllowedHostnames,
-		CipherSuites: t.CipherSuites, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion,
-		ClientCertFile: t.ShownCertFile, ClientKeyFile: t.ShownKeyFile,
-	}
+// certificates are the TLS files of the client ports or of the peer ports, and the connections that they have admitted.
+// Each kind of file is reloaded on its own, so that a broken key cannot delay a revocation.
+type certificates struct {
+	settings *config.TLS
+	own      *reloaded[pairs]
+	trusted  *reloaded[authorities]
+	revoked  *reloaded[revocations]
+	open     connections
+	log      *slog.Logger
+}
+
+// pairs is one version of the node's certificates. Both are empty if it has none.
+type pairs struct {
+	// served is for incoming connections, and shown for outgoing peer connections.
+	served, shown *tls.Certificate
+}
+
+// newCertificates reads no file yet. If the settings ask for a self-signed certificate, it creates one for hosts in dir.
+func newCertificates(t *config.TLS, dir string, hosts []string, log *slog.Logger) (*certificates, error) {
+	files := *t
 	if t.SelfSigned() {
 		made, err := transport.SelfCert(etcdlog.New(log), dir, hosts, t.SelfSignedYears)
 		if err != nil {
-			return info, fmt.Errorf("make certificate: %w", err)
+			return nil, fmt.Errorf("make certificate: %w", err)
 		}
-		info.CertFile, info.KeyFile = made.CertFile, made.KeyFile
+		files.CertFile, files.KeyFile = made.CertFile, made.KeyFile
 	}
-	return info, nil
+	return &certificates{
+		settings: t, log: log,
+		own:     newReloaded(func() (*pairs, error) { return readPairs(&files) }, log, files.CertFile, files.KeyFile, t.ShownCertFile, t.ShownKeyFile),
+		trusted: newReloaded(func() (*authorities, error) { return readAuthorities(t.TrustedCAFile) }, log, t.TrustedCAFile),
+		revoked: newReloaded(func() (*revocations, error) { return readRevocations(t.CRLFile) }, log, t.CRLFile),
+	}, nil
 }
 
-// reloadLogInterval limits the log of failed reloads, which are retried at every handshake.
-const reloadLogInterval = time.Minute
-
-// certificates are the certificates and the authorities of a port, which are reloaded when
-// their files change.
-type certificates struct {
-	info transport.TLSInfo
-	log  *slog.Logger
-
-	mu sync.Mutex
-	// current is the result of the last successful read; mu protects it and the fields below.
-	current *loaded
-	// seen is the state of the files before that read.
-	seen stamps
-	// failures limits the log of failed reloads.
-	failures *rate.Sometimes
+func readPairs(t *config.TLS) (*pairs, error) {
+	if t.CertFile == "" && t.KeyFile == "" {
+		return &pairs{served: new(tls.Certificate), shown: new(tls.Certificate)}, nil
+	}
+	served, err := pemfile.KeyPair(t.CertFile, t.KeyFile)
+	shown := served
+	if err == nil && (t.ShownCertFile != "" || t.ShownKeyFile != "") {
+		shown, err = pemfile.KeyPair(t.ShownCertFile, t.ShownKeyFile)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &pairs{served: served, shown: shown}, nil
 }
 
-// loaded is one version of the files.
+// loaded is the newest usable version of each file.
 type loaded struct {
-	// serving is for incoming connections, and dialing for outgoing peer connections.
-	serving, dialing *tls.Config
-	// expires is the first expiry among the certificates that the two present or trust.
-	expires time.Time
+	*pairs
+
+	trusted *authorities
+	revoked *revocations
 }
 
-// stamps show that a file has changed.
-type stamps [5]struct {
-	modified time.Time
-	size     int64
+// newest reloads the files that have changed. It fails only if one of them has never been usable.
+func (c *certificates) newest() (l loaded, err error) {
+	if l.pairs, err = c.own.usable(); err != nil {
+		return l, fmt.Errorf("read certificates: %w", err)
+	}
+	if l.trusted, err = c.trusted.usable(); err != nil {
+		return l, fmt.Errorf("read certificates: %w", err)
+	}
+	l.revoked, err = c.revoked.usable()
+	return l, err
 }
 
-func newCertificates(info transport.TLSInfo, log *slog.Logger) *certificates {
-	return &certificates{info: info, log: log, failures: &rate.Sometimes{Interval: reloadLogInterval}}
+// expires returns the first expiry among the current files. serving must have succeeded.
+func (c *certificates) expires() time.Time {
+	l, _ := c.newest()
+	return firstExpiry(parseCertificates(slices.Concat(l.served.Certificate, l.shown.Certificate)), l.trusted.certs)
 }
 
-// serving returns the configuration of a server that uses the files as they are at
-// each handshake. It fails if they are unusable now.
+// serving returns the configuration of a server that uses the files as they are at each handshake. It fails if they
+// are unusable now. The connections must come from a secure listener of this package.
 func (c *certificates) serving() (*tls.Config, error) {
-	c.seen = c.stamps()
-	first, err := c.read()
-	if err != nil {
-		return nil, fmt.Errorf("read certificates: %w", err)
-	}
-	if c.info.CRLFile != "" {
-		if err := checkRevocations(c.info.CRLFile); err != nil {
-			return nil, err
-		}
-	}
-	c.current = first
-	serving := first.serving.Clone()
-	serving.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.newest().serving, nil }
-	return serving, nil
-}
-
-// newest returns the current version of the files. If that is unusable, it returns the last good one, and the
-// next call retries: a file can become readable without a new stamp.
-func (c *certificates) newest() *loaded {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := c.stamps()
-	if now == c.seen {
-		return c.current
-	}
-	next, err := c.read()
-	if err != nil {
-		c.failures.Do(func() {
-			c.log.Warn("cannot reload certificates; using the previous ones until the files are fixed",
-				slog.String("cert_file", c.info.CertFile), slog.Any("error", err))
-		})
-		return c.current
-	}
-	c.current, c.seen, c.failures = next, now, &rate.Sometimes{Interval: reloadLogInterval}
-	c.log.Info("reloaded certificates", slog.String("cert_file", c.info.CertFile), slog.Time("expires", next.expires))
-	return c.current
-}
-
-// expires returns the first expiry among the current files.
-func (c *certificates) expires() time.Time { return c.newest().expires }
-
-// read loads the files.
-func (c *certificates) read() (*loaded, error) {
-	if err := checkSizes(c.info); err != nil {
+	if _, err := c.newest(); err != nil {
 		return nil, err
 	}
-	serving, err := c.info.ServerConfig()
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: c.accepting}, nil
+}
+
+// accepting returns the configuration of one incoming connection.
+func (c *certificates) accepting(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	conn, err := closableOf(hello.Conn)
 	if err != nil {
 		return nil, err
 	}
-	if serving.ClientCAs != nil && serving.ClientCAs.Equal(x509.NewCertPool()) {
-		return nil, fmt.Errorf("%s contains no CA certificate in PEM format", c.info.TrustedCAFile)
-	}
-	dialing, err := dialingConfig(c.info)
+	l, err := c.newest()
 	if err != nil {
 		return nil, err
 	}
-	dialing.RootCAs = serving.ClientCAs // the file may have changed since it was checked
-	// The library would read the certificates at each handshake.
-	own, err := tlsutil.NewCert(c.info.CertFile, c.info.KeyFile, nil)
-	if err != nil {
-		return nil, err
+	cfg := c.handshake(conn, l)
+	cfg.Certificates, cfg.ClientCAs, cfg.NextProtos = []tls.Certificate{*l.served}, l.trusted.pool, []string{"h2"}
+	if c.settings.TrustedCAFile != "" || c.settings.ClientCertAuth {
+		cfg.ClientAuth = tls.RequireAndVerifyClientCert
 	}
-	shown := own
-	if c.info.ClientCertFile != "" {
-		shown, err = tlsutil.NewCert(c.info.ClientCertFile, c.info.ClientKeyFile, nil)
-		if err != nil {
-			return nil, err
-		}
-	}
-	trusted, err := readAuthorities(c.info.TrustedCAFile)
-	if err != nil {
-		return nil, err
-	}
-	expires := firstExpiry(parseCertificates(slices.Concat(own.Certificate, shown.Certificate)), trusted)
-	serving.GetCertificate, serving.Certificates = nil, []tls.Certificate{*own}
-	dialing.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil }
-	c.info.ConfigureCRLVerification(serving)
-	return &loaded{serving: serving, dialing: dialing, expires: expires}, nil
+	return cfg, nil
 }
 
-// checkSizes bounds the files that etcd's library reads.
-func checkSizes(info transport.TLSInfo) error {
-	return cmp.Or(bounded.CheckFiles(bounded.Revocations, info.CRLFile),
-		bounded.CheckFiles(bounded.Certificates, info.CertFile, info.KeyFile, info.TrustedCAFile, info.ClientCertFile, info.ClientKeyFile))
+// handshake returns the configuration that incoming and outgoing connections share. It adds conn to the open connections.
+func (c *certificates) handshake(conn *closable, l loaded) *tls.Config {
+	t := c.settings
+	return &tls.Config{
+		MinVersion: max(t.MinVersion, tls.VersionTLS12), MaxVersion: t.MaxVersion, CipherSuites: t.CipherSuites,
+		// Unlike VerifyPeerCertificate, this also runs for a resumed session.
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if len(state.PeerCertificates) == 0 {
+				return nil
+			}
+			if restrictsNames(t) && (len(state.VerifiedChains) == 0 || !hasAllowedName(t, state.PeerCertificates[0])) {
+				return errName
+			}
+			if err := l.revoked.check(state.PeerCertificates); err != nil {
+				return err
+			}
+			c.open.add(conn, &admission{presented: state.PeerCertificates, verified: state.VerifiedChains, trusted: l.trusted, revoked: l.revoked})
+			return nil
+		},
+	}
 }
 
-// dialingConfig is info.ClientConfig with the revocation check, which the library omits.
-func dialingConfig(info transport.TLSInfo) (*tls.Config, error) {
-	if err := checkSizes(info); err != nil {
-		return nil, err
-	}
-	made, err := info.ClientConfig()
-	if err == nil {
-		info.ConfigureCRLVerification(made)
-	}
-	return made, err
-}
+// errName has etcd's text.
+var errName = errors.New("client certificate authentication failed")
 
-// stamps returns the state of the files. A missing file has the zero stamp.
-func (c *certificates) stamps() (all stamps) {
-	for i, name := range [len(all)]string{c.info.CertFile, c.info.KeyFile, c.info.TrustedCAFile, c.info.ClientCertFile, c.info.ClientKeyFile} {
-		if info, err := os.Stat(name); err == nil {
-			all[i].modified, all[i].size = info.ModTime(), info.Size()
-		}
-	}
-	return all
-}
+func restrictsNames(t *config.TLS) bool { return len(t.AllowedCNs)+len(t.AllowedHostnames) > 0 }
 
-// checkRevocations checks that a list of revoked certificates can be read, because
-// otherwise every handshake fails.
-func checkRevocations(name string) error {
-	b, err := bounded.ReadFile(name, bounded.Revocations)
-	if err == nil {
-		_, err = x509.ParseRevocationList(b)
-	}
-	if err != nil {
-		return fmt.Errorf("read revoked certificates in %s: %w", name, err)
-	}
-	return nil
+func hasAllowedName(t *config.TLS, leaf *x509.Certificate) bool {
+	covered := func(host string) bool { return leaf.VerifyHostname(host) == nil }
+	return slices.Contains(t.AllowedCNs, leaf.Subject.CommonName) || slices.ContainsFunc(t.AllowedHostnames, covered)
 }

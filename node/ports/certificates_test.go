@@ -7,12 +7,11 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
 	"time"
-
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/node/config"
@@ -36,12 +35,13 @@ type greeter struct {
 func greet(t *testing.T, settings config.TLS) *greeter {
 	t.Helper()
 	g := &greeter{t: t, log: &bytes.Buffer{}}
-	info, err := tlsInfo(&settings, t.TempDir(), []string{"localhost:1", "127.0.0.1:1"}, slog.New(slog.DiscardHandler))
+	certs, err := newCertificates(&settings, t.TempDir(), []string{"localhost:1", "127.0.0.1:1"}, slog.New(slog.NewTextHandler(g.log, nil)))
 	check(t, err)
-	serving, err := newCertificates(info, slog.New(slog.NewTextHandler(g.log, nil))).serving()
+	serving, err := certs.serving()
 	check(t, err)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", serving)
+	raw, err := Listen(&config.Config{}, url.URL{Scheme: "https", Host: "127.0.0.1:0"})
 	check(t, err)
+	l := tls.NewListener(raw, serving)
 	g.addr = l.Addr().String()
 	done := make(chan struct{})
 	t.Cleanup(func() { l.Close(); <-done })
@@ -115,7 +115,7 @@ func TestRevocation(t *testing.T) {
 	ann, bob := f.CA.Issue("ann", 2*time.Hour), f.CA.Issue("bob", 2*time.Hour)
 	settings := f.Settings
 	settings.CRLFile = f.Path("crl")
-	if _, err := newCertificates(mustInfo(t, settings), slog.New(slog.DiscardHandler)).serving(); err == nil {
+	if _, err := LoadClientTLS(&config.Config{ClientTLS: settings}, slog.New(slog.DiscardHandler)); err == nil {
 		t.Error("served without the list")
 	}
 	f.CA.Revoke(settings.CRLFile, bob)
@@ -129,14 +129,8 @@ func TestRevocation(t *testing.T) {
 	g.want("ann, revoked", client, "bad certificate")
 	g.want("bob, no longer revoked", f.Client(bob), "")
 	check(t, os.WriteFile(settings.CRLFile, []byte("x"), 0o600))
-	g.want("without a list", f.Client(bob), "bad certificate")
-}
-
-func mustInfo(t *testing.T, settings config.TLS) transport.TLSInfo {
-	t.Helper()
-	info, err := tlsInfo(&settings, t.TempDir(), nil, slog.New(slog.DiscardHandler))
-	check(t, err)
-	return info
+	g.want("bob, with a broken list", f.Client(bob), "")
+	g.want("ann, with a broken list", client, "bad certificate")
 }
 
 func TestVersions(t *testing.T) {
@@ -227,7 +221,7 @@ func TestTLSFaults(t *testing.T) {
 	} {
 		settings := f.Settings
 		spoil(&settings)
-		if _, err := newCertificates(mustInfo(t, settings), slog.New(slog.DiscardHandler)).serving(); err == nil {
+		if _, err := LoadClientTLS(&config.Config{ClientTLS: settings}, slog.New(slog.DiscardHandler)); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 	"github.com/latchkey-db/latchkey/node/config"
 )
 
@@ -36,9 +37,13 @@ func CheckClientTLS(c *config.Config, log *slog.Logger, r Report) {
 		r.Error(err)
 		return
 	}
-	current := secure.certs.current
-	r.checkExpiry("client", current.expires)
-	r.checkCertificate(c.ClientTLS.CertFile, &current.serving.Certificates[0], x509.ExtKeyUsageServerAuth, c.AdvertiseClientURLs)
+	current, err := secure.certs.newest()
+	if err != nil {
+		r.Error(err)
+		return
+	}
+	r.checkExpiry("client", secure.Expires())
+	r.checkCertificate(c.ClientTLS.CertFile, current.served, x509.ExtKeyUsageServerAuth, c.AdvertiseClientURLs)
 }
 
 // CheckPeerTLS checks the peer certificates. It writes no file. checksAddresses is datadir.Identity.ChecksAddresses.
@@ -53,28 +58,28 @@ func CheckPeerTLS(c *config.Config, checksAddresses bool, log *slog.Logger, r Re
 		return
 	}
 	WarnOfUncheckedAddresses(c, checksAddresses, log)
-	certs := secure.certs
-	if certs == nil {
-		if _, err := secure.Dialing(); err != nil {
-			r.warn("the node could not connect to a peer with TLS: %w", err)
-		}
+	current, err := secure.certs.newest()
+	if err != nil {
+		r.warn("the node could not connect to a peer with TLS: %w", err)
+	}
+	if err != nil || !servesPeerTLS(c) {
 		return
 	}
-	r.checkExpiry("peer", certs.current.expires)
-	own := &certs.current.serving.Certificates[0]
-	r.checkCertificate(t.CertFile, own, x509.ExtKeyUsageServerAuth, c.AdvertisePeerURLs)
-	r.checkTrusted(t.CertFile, own, certs.current.dialing.RootCAs)
+	r.checkExpiry("peer", secure.Expires())
+	r.checkCertificate(t.CertFile, current.served, x509.ExtKeyUsageServerAuth, c.AdvertisePeerURLs)
+	r.checkTrusted(t.CertFile, current.served, current.trusted.pool)
 	if t.TrustedCAFile == "" && !t.ClientCertAuth {
 		return // peers do not ask for a certificate
 	}
 	file := t.CertFile
-	shown, _ := certs.current.dialing.GetClientCertificate(nil) // returns the loaded certificate
 	if t.ShownCertFile != "" {
 		file = t.ShownCertFile
-		r.checkTrusted(file, shown, certs.current.serving.ClientCAs)
+		r.checkTrusted(file, current.shown, current.trusted.pool)
 	}
-	r.checkCertificate(file, shown, x509.ExtKeyUsageClientAuth, nil)
-	r.checkAllowed(file, shown.Leaf, t)
+	r.checkCertificate(file, current.shown, x509.ExtKeyUsageClientAuth, nil)
+	if restrictsNames(t) && !hasAllowedName(t, current.shown.Leaf) {
+		r.warn("peers with this node's --peer-cert-allowed-cn or --peer-cert-allowed-hostname would reject %s", file)
+	}
 }
 
 // hasFiles reports whether the certificate and key are configured, so that loading them writes nothing.
@@ -86,10 +91,8 @@ func (r Report) hasFiles(t *config.TLS) bool {
 	if _, err := readAuthorities(t.TrustedCAFile); err != nil {
 		r.Error(fmt.Errorf("read certificates: %w", err))
 	}
-	if t.CRLFile != "" {
-		if err := checkRevocations(t.CRLFile); err != nil {
-			r.Error(err)
-		}
+	if _, err := readRevocations(t.CRLFile); err != nil {
+		r.Error(err)
 	}
 	return false
 }
@@ -124,20 +127,8 @@ func (r Report) checkTrusted(file string, cert *tls.Certificate, roots *x509.Cer
 	if now := time.Now(); now.Before(cert.Leaf.NotBefore) || now.After(cert.Leaf.NotAfter) {
 		return // reported already
 	}
-	chain := x509.NewCertPool()
-	for _, c := range parseCertificates(cert.Certificate[1:]) {
-		chain.AddCert(c)
-	}
+	chain := pemfile.Pool(parseCertificates(cert.Certificate[1:]))
 	if _, err := cert.Leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: chain, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err != nil {
 		r.warn("peers with this node's --peer-trusted-ca-file would reject %s: %w", file, err)
-	}
-}
-
-// checkAllowed warns if peers with the same lists of names as this node would reject its certificate.
-func (r Report) checkAllowed(file string, leaf *x509.Certificate, t *config.TLS) {
-	covered := func(host string) bool { return leaf.VerifyHostname(host) == nil }
-	if len(t.AllowedCNs) > 0 && !slices.Contains(t.AllowedCNs, leaf.Subject.CommonName) ||
-		len(t.AllowedHostnames) > 0 && !slices.ContainsFunc(t.AllowedHostnames, covered) {
-		r.warn("peers with this node's --peer-cert-allowed-cn or --peer-cert-allowed-hostname would reject %s", file)
 	}
 }

@@ -1,6 +1,7 @@
 package ports
 
 import (
+	"context"
 	"crypto/tls"
 	"log/slog"
 	"path/filepath"
@@ -21,11 +22,10 @@ type ClientTLS struct {
 
 // LoadClientTLS loads the certificates for clients. With --auto-tls, it creates them in the data directory.
 func LoadClientTLS(c *config.Config, log *slog.Logger) (*ClientTLS, error) {
-	info, err := tlsInfo(&c.ClientTLS, filepath.Join(c.DataDir, "fixtures", "client"), hostsOf(clientURLs(c)), log)
+	certs, err := newCertificates(&c.ClientTLS, filepath.Join(c.DataDir, "fixtures", "client"), hostsOf(clientURLs(c)), log)
 	if err != nil {
 		return nil, err
 	}
-	certs := newCertificates(info, log)
 	serving, err := certs.serving()
 	if err != nil {
 		return nil, err
@@ -35,6 +35,9 @@ func LoadClientTLS(c *config.Config, log *slog.Logger) (*ClientTLS, error) {
 
 // Expires returns the first expiry among the current certificates and authorities.
 func (t *ClientTLS) Expires() time.Time { return t.certs.expires() }
+
+// Watch closes the connections that a changed CA file or revocation list no longer admits, until ctx ends.
+func (t *ClientTLS) Watch(ctx context.Context) { t.certs.watch(ctx) }
 
 func clientURLs(c *config.Config) types.URLs {
 	return slices.Concat(c.ListenClientURLs, c.ListenHTTPURLs, c.ListenMetricsURLs)

@@ -1,13 +1,9 @@
 package ports
 
 import (
-	"bytes"
 	"crypto/x509"
-	"encoding/pem"
 	"slices"
 	"time"
-
-	"github.com/latchkey-db/latchkey/internal/base/bounded"
 )
 
 // firstExpiry returns the first expiry among the presented chains, which must not be empty, and the trusted CAs.
@@ -24,26 +20,13 @@ func firstExpiry(presented, trusted []*x509.Certificate) time.Time {
 	first := presented[0].NotAfter
 	for _, c := range all {
 		renews := func(ca *x509.Certificate) bool {
-			return ca.NotAfter.After(c.NotAfter) && bytes.Equal(ca.RawSubject, c.RawSubject) && bytes.Equal(ca.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+			return ca.NotAfter.After(c.NotAfter) && sameSubjectAndKey(ca, c)
 		}
 		if c.NotAfter.Before(first) && !slices.ContainsFunc(trusted, renews) {
 			first = c.NotAfter
 		}
 	}
 	return first
-}
-
-// readAuthorities returns the certificates in a PEM file, or none if the name is empty.
-func readAuthorities(name string) ([]*x509.Certificate, error) {
-	if name == "" {
-		return nil, nil
-	}
-	text, err := bounded.ReadFile(name, bounded.Certificates)
-	var blocks [][]byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		blocks = append(blocks, block.Bytes)
-	}
-	return parseCertificates(blocks), err
 }
 
 // parseCertificates skips invalid blocks, because crypto/tls requires only the leaf to parse.

@@ -58,7 +58,12 @@ func ListenClients(c *config.Config) ([]Listener, error) {
 		{c.ListenMetricsURLs, api.MetricsTraffic},
 	} {
 		for _, u := range group.urls {
-			l, err := Listen(c, u)
+			// The other listeners must keep accepting, so that the budget for connections can make room or refuse.
+			most := 0
+			if group.traffic == api.MetricsTraffic {
+				most = maxConns()
+			}
+			l, err := listen(c, u, most)
 			if err != nil {
 				for _, open := range listeners {
 					_ = open.Close()
@@ -66,10 +71,6 @@ func ListenClients(c *config.Config) ([]Listener, error) {
 				return nil, fmt.Errorf("%w on %s: %w", ErrListen, u.String(), err)
 			}
 			l.Traffic = group.traffic
-			// The other listeners must keep accepting, so that the budget for connections can make room or refuse.
-			if most := maxConns(); most > 0 && l.Traffic == api.MetricsTraffic {
-				l.Listener = transport.LimitListener(l.Listener, most)
-			}
 			listeners = append(listeners, l)
 		}
 	}
@@ -77,7 +78,10 @@ func ListenClients(c *config.Config) ([]Listener, error) {
 }
 
 // Listen opens the listener of one URL.
-func Listen(c *config.Config, u url.URL) (Listener, error) {
+func Listen(c *config.Config, u url.URL) (Listener, error) { return listen(c, u, 0) }
+
+// listen is Listen with a limit on the open connections, or 0 for none.
+func listen(c *config.Config, u url.URL, most int) (Listener, error) {
 	addr := u.Host
 	if IsSocket(u) {
 		addr = u.Host + u.Path
@@ -86,6 +90,12 @@ func Listen(c *config.Config, u url.URL) (Listener, error) {
 		transport.WithSocketOpts(&transport.SocketOpts{ReusePort: c.ReusePort, ReuseAddress: c.ReuseAddress}))
 	if err != nil {
 		return Listener{}, err
+	}
+	if most > 0 {
+		l = transport.LimitListener(l, most)
+	}
+	if isSecure(u) {
+		l = closables{l}
 	}
 	return Listener{Listener: l, Secure: isSecure(u)}, nil
 }

@@ -1,6 +1,7 @@
 package ports
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
@@ -16,9 +17,7 @@ import (
 
 // PeerTLS holds the TLS configurations of peer connections.
 type PeerTLS struct {
-	// Dialing is peer.Config.TLS.
-	Dialing func() (*tls.Config, error)
-	// Expires is as for ClientTLS. It is nil, like certs and serving, if no peer listener uses TLS.
+	// Expires is as for ClientTLS. It is nil, like serving, if no peer listener uses TLS.
 	Expires func() time.Time
 	certs   *certificates
 	serving *tls.Config
@@ -26,27 +25,39 @@ type PeerTLS struct {
 
 // LoadPeerTLS loads the peer certificates. With --peer-auto-tls, it creates them in the data directory.
 func LoadPeerTLS(c *config.Config, log *slog.Logger) (PeerTLS, error) {
-	t := &c.PeerTLS
-	info, err := tlsInfo(t, filepath.Join(c.DataDir, "fixtures", "peer"), hostsOf(c.ListenPeerURLs), log)
-	if err == nil && t.CRLFile != "" {
-		err = checkRevocations(t.CRLFile)
-	}
+	certs, err := newCertificates(&c.PeerTLS, filepath.Join(c.DataDir, "fixtures", "peer"), hostsOf(c.ListenPeerURLs), log)
 	if err != nil {
 		return PeerTLS{}, err
 	}
-	// No authority has signed a self-signed certificate.
-	info.InsecureSkipVerify = t.SelfSigned()
-	if !servesPeerTLS(c) { // the files are needed only if another member has an https URL
-		return PeerTLS{Dialing: func() (*tls.Config, error) { return dialingConfig(info) }}, nil
+	if _, err := certs.revoked.usable(); err != nil {
+		return PeerTLS{}, err
 	}
-	certs := newCertificates(info, log)
+	if !servesPeerTLS(c) { // the other files are needed only if another member has an https URL
+		return PeerTLS{certs: certs}, nil
+	}
 	serving, err := certs.serving()
 	if err != nil {
 		return PeerTLS{}, fmt.Errorf("load peer certificates: %w", err)
 	}
-	dialing := func() (*tls.Config, error) { return certs.newest().dialing.Clone(), nil }
-	return PeerTLS{Dialing: dialing, Expires: certs.expires, certs: certs, serving: serving}, nil
+	return PeerTLS{Expires: certs.expires, certs: certs, serving: serving}, nil
 }
+
+// Dialing is peer.Config.TLS.
+func (t PeerTLS) Dialing(raw net.Conn, host string) (*tls.Conn, error) {
+	l, err := t.certs.newest()
+	if err != nil {
+		return nil, err
+	}
+	conn := &closable{Conn: raw}
+	cfg := t.certs.handshake(conn, l)
+	cfg.ServerName, cfg.RootCAs = host, l.trusted.pool
+	cfg.InsecureSkipVerify = t.certs.settings.SelfSigned() // no authority has signed such a certificate
+	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return l.shown, nil }
+	return tls.Client(conn, cfg), nil
+}
+
+// Watch is as for ClientTLS. It covers the accepted and the dialed connections.
+func (t PeerTLS) Watch(ctx context.Context) { t.certs.watch(ctx) }
 
 func servesPeerTLS(c *config.Config) bool { return slices.ContainsFunc(c.ListenPeerURLs, isSecure) }
 

@@ -2,7 +2,9 @@ package ports
 
 import (
 	"crypto/tls"
+	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"strings"
 	"testing"
@@ -63,27 +65,20 @@ func TestOutgoingPeerConnections(t *testing.T) {
 	secure := peerTLSOf(t, config.TLS{CertFile: f.Path("own.pem"), KeyFile: f.Path("own.key"), TrustedCAFile: f.Path("ca.pem"), CRLFile: f.Path("crl")})
 	dial := func(what, fault string) {
 		t.Helper()
-		client, err := secure.Dialing()
+		raw, err := net.Dial("tcp", g.addr)
 		check(t, err)
-		client.ServerName = "127.0.0.1"
-		g.want(what, client, fault)
+		client, err := secure.Dialing(raw, "127.0.0.1")
+		check(t, err)
+		defer client.Close()
+		if _, err := client.Read(make([]byte, 1)); (err == nil) != (fault == "") || !strings.Contains(fmt.Sprint(err), fault) {
+			t.Errorf("%s: %v, want %q", what, err, fault)
+		}
 	}
 	dial("a good peer", "")
 	testcert.Write(t, f.Path("own.key"), []byte("broken"))
 	dial("with a broken key file", "")
 	f.CA.Revoke(f.Path("crl"), f.Server)
 	dial("a revoked peer", "revoked")
-}
-
-func TestPeerAuthorityIsReloaded(t *testing.T) {
-	f := testcert.NewFiles(t)
-	secure := peerTLSOf(t, f.Settings)
 	testcert.WritePEM(t, f.Path("ca.pem"), "CERTIFICATE", f.Other.Cert.Raw)
-	serving, err := secure.serving.GetConfigForClient(nil)
-	check(t, err)
-	dialing, err := secure.Dialing()
-	check(t, err)
-	if !serving.ClientCAs.Equal(f.Other.Pool()) || !dialing.RootCAs.Equal(f.Other.Pool()) {
-		t.Error("the previous CA is still trusted")
-	}
+	dial("a peer of the previous CA", "unknown authority")
 }

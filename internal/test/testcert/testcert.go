@@ -96,7 +96,7 @@ func (a *Authority) Revoke(file string, certs ...tls.Certificate) {
 	}
 	der, err := x509.CreateRevocationList(rand.Reader, list, a.Cert, a.Key)
 	check(a.t, err)
-	check(a.t, os.WriteFile(file, der, 0o600))
+	Write(a.t, file, der)
 }
 
 // Pool returns a pool that trusts only the authority.
