@@ -2,10 +2,10 @@ package main
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"flag"
 	"fmt"
-	"os"
+
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 )
 
 // tlsFlags configure TLS for gRPC connections. Any of them turns it on.
@@ -26,23 +26,10 @@ func (t *tlsFlags) load() (*tls.Config, error) {
 	if *t == (tlsFlags{}) {
 		return nil, nil
 	}
-	config := &tls.Config{InsecureSkipVerify: t.insecure}
-	if t.ca != "" {
-		text, err := os.ReadFile(t.ca)
-		if err != nil {
-			return nil, fmt.Errorf("read -cacert: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("read -cacert: %s has no PEM certificate", t.ca)
-		}
+	config, err := pemfile.ClientConfig(t.ca, t.cert, t.key)
+	if err != nil {
+		return nil, fmt.Errorf("read -cacert, -cert and -key: %w", err)
 	}
-	if t.cert != "" || t.key != "" {
-		pair, err := tls.LoadX509KeyPair(t.cert, t.key)
-		if err != nil {
-			return nil, fmt.Errorf("read -cert and -key: %w", err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
+	config.InsecureSkipVerify = t.insecure
 	return config, nil
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"gopkg.in/ini.v1"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
@@ -89,8 +90,8 @@ func fromWebIdentity(env map[string]string, region string) (fetcher, error) {
 	// credentials.IAM would use the process's variables and the token without trimming them.
 	endpoint = cmp.Or(endpoint, stsEndpoint(cmp.Or(env["AWS_REGION"], region)))
 	readToken := func() (*credentials.WebIdentityToken, error) {
-		token, err := bounded.ReadFile(env[webTokenVariable], bounded.Settings)
-		return &credentials.WebIdentityToken{Token: strings.TrimSpace(string(token))}, err
+		token, err := bounded.ReadText(env[webTokenVariable], bounded.Settings)
+		return &credentials.WebIdentityToken{Token: strings.TrimSpace(token)}, err
 	}
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
 		sts := credentials.STSWebIdentity{STSEndpoint: endpoint, RoleARN: env["AWS_ROLE_ARN"], GetWebIDTokenExpiry: readToken}
@@ -132,15 +133,36 @@ func withSessionName(next http.RoundTripper, name string) roundTripper {
 // fromFile returns keys without an expiration, so every request rereads the file.
 func fromFile(path, profile string) fetcher {
 	return func(cc *credentials.CredContext) (credentials.Value, error) {
-		if err := bounded.CheckFiles(bounded.Settings, path); err != nil {
+		text, err := bounded.ReadText(path, bounded.Settings)
+		if err != nil {
 			return credentials.Value{}, err
 		}
+		if keys := profileKeys(text, profile); keys.AccessKeyID != "" && keys.SecretAccessKey != "" {
+			return keys, nil
+		}
+		// Only the library implements SSO and credential_process, and it takes only a path.
 		file := credentials.FileAWSCredentials{Filename: path, Profile: profile}
 		value, err := file.RetrieveWithCredContext(cc)
 		if err != nil && !errors.As(err, new(*fs.PathError)) { // a syntax error quotes its line, which may be the secret
 			err = fmt.Errorf("cannot use profile %q; check the file's syntax, aws_access_key_id and aws_secret_access_key", profile)
 		}
 		return value, err
+	}
+}
+
+// profileKeys returns the keys of a profile in a credentials file. They are empty if it has none, or the file is invalid.
+func profileKeys(text, profile string) credentials.Value {
+	file, err := ini.Load([]byte(text))
+	if err != nil {
+		return credentials.Value{}
+	}
+	if !file.HasSection(profile) {
+		profile = "profile " + profile // as in AWS's configuration file
+	}
+	section := file.Section(profile)
+	return credentials.Value{
+		AccessKeyID: section.Key("aws_access_key_id").String(), SecretAccessKey: section.Key("aws_secret_access_key").String(),
+		SessionToken: section.Key("aws_session_token").String(), SignerType: credentials.SignatureV4,
 	}
 }
 
@@ -159,11 +181,11 @@ func fromContainer(env map[string]string) (fetcher, error) {
 		iam := credentials.IAM{Endpoint: endpoint}
 		iam.Container.CredentialsRelativeURI, iam.Container.AuthorizationToken = "/", env["AWS_CONTAINER_AUTHORIZATION_TOKEN"]
 		if path := env["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]; path != "" {
-			token, err := bounded.ReadFile(path, bounded.Settings)
+			token, err := bounded.ReadText(path, bounded.Settings)
 			if err != nil {
 				return credentials.Value{}, err
 			}
-			iam.Container.AuthorizationToken = strings.TrimSpace(string(token))
+			iam.Container.AuthorizationToken = strings.TrimSpace(token)
 		}
 		iam.Client = &http.Client{Transport: withToken(cc.Client.Transport, iam.Container.AuthorizationToken)}
 		return iam.RetrieveWithCredContext(cc)

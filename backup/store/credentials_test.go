@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/latchkey-db/latchkey/internal/test/testtext"
 )
 
 // mockAWS issues access keys that are named after the presented token. A listing returns its request's credentials.
@@ -109,6 +111,22 @@ func TestCredentialSources(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestCredentialFilesAsEditorsSaveThem(t *testing.T) {
+	for _, test := range []struct{ variables, file, want string }{
+		{sharedFile + "AWS_PROFILE=p", strings.ReplaceAll(profiles, "#", "1") + "\n", "p1,t"}, {webIdentity, "jwt\n", "arnjwt,session"}, {podIdentity, "jwt\n", "jwt,session"},
+	} {
+		for form, content := range testtext.Variants(test.file) {
+			t.Run(form, func(t *testing.T) {
+				b, file := (&mockAWS{lifetime: -time.Hour}).open(t, "", test.variables)
+				check(t, os.WriteFile(file, []byte(content), 0o600))
+				if got, err := b.List(t.Context(), ""); err != nil || got[0] != test.want {
+					t.Errorf("the request was signed with %q: %v", got, err)
+				}
+			})
+		}
 	}
 }
 

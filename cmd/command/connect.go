@@ -17,8 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/addresses"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
@@ -109,13 +109,12 @@ func (c *connection) open(ctx context.Context) (*clientv3.Client, error) {
 		config.Username, config.Password, config.Token = "", "", c.token
 	}
 	if c.usesTLS() {
-		err := bounded.CheckFiles(bounded.Certificates, c.tls.TrustedCAFile, c.tls.CertFile, c.tls.KeyFile)
-		if err == nil {
-			config.TLS, err = c.tls.ClientConfig()
-		}
+		secure, err := pemfile.ClientConfig(c.tls.TrustedCAFile, c.tls.CertFile, c.tls.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
+		secure.ServerName, secure.InsecureSkipVerify = c.tls.ServerName, c.tls.InsecureSkipVerify
+		config.TLS = secure
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()

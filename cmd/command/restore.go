@@ -137,8 +137,8 @@ func (f *restoreFlags) create(ctx context.Context, c *config.Config, from source
 	return err
 }
 
-// readToken sets --initial-cluster-token from --initial-cluster-token-file. Like the shell's $(cat file), it
-// drops only trailing newlines, so both give the same token.
+// readToken sets --initial-cluster-token from --initial-cluster-token-file. It drops the line endings at the end.
+// A server that is given the file's exact bytes still matches, because identity.JoinCredentials tries this spelling.
 func (f *restoreFlags) readToken() error {
 	if !f.set.Changed(tokenFileFlag) {
 		return nil
@@ -146,14 +146,14 @@ func (f *restoreFlags) readToken() error {
 	if f.set.Changed(tokenFlag) {
 		return fmt.Errorf("--%s and --%s are mutually exclusive; %w", tokenFlag, tokenFileFlag, errUsage)
 	}
-	content, err := bounded.ReadFile(f.tokenFile, bounded.Settings)
+	content, err := bounded.ReadText(f.tokenFile, bounded.Settings)
 	if err != nil {
 		if path, ok := errors.AsType[*os.PathError](err); ok {
 			err = path.Err // the path may be the token itself, passed by mistake
 		}
 		return fmt.Errorf("read --%s: %w", tokenFileFlag, err)
 	}
-	token := strings.TrimRight(string(content), "\n")
+	token := strings.TrimRight(content, "\r\n")
 	if strings.TrimSpace(token) == "" {
 		return fmt.Errorf("--%s: %s is empty; write a long random token to it", tokenFileFlag, f.tokenFile)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -26,6 +27,11 @@ func (f *restoreFlags) readVariables(environ []string) error {
 			if value, ok := strings.CutPrefix(entry, v.name+"="); ok && value != "" && !f.set.Changed(v.flag) && f.set.Set(v.flag, value) != nil {
 				return fmt.Errorf("%s has an invalid value; %w", v.name, errUsage)
 			}
+		}
+	}
+	for _, name := range []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN", "ETCD_INITIAL_CLUSTER_TOKEN"} {
+		if slices.Contains(environ, name+"=") && !f.set.Changed(tokenFlag) {
+			return fmt.Errorf("%s is empty; set it to a long random token; %w", name, errUsage)
 		}
 	}
 	return nil

@@ -18,6 +18,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/cmd/command"
 	"github.com/latchkey-db/latchkey/internal/format/backup"
+	"github.com/latchkey-db/latchkey/internal/test/testtext"
 )
 
 // saved returns a backup with one lease and two keys, as etcdctl saves it.
@@ -223,8 +224,13 @@ func TestRestoreReadsTheTokenFromAFile(t *testing.T) {
 	}
 	fromFile := "--initial-cluster-token-file=" + file
 	want, _, _ := restore("", "--initial-cluster-token=hunter2")
-	if got, code, stderr := restore("hunter2\n", fromFile); code != 0 || stderr != "" || got != want {
-		t.Errorf("exit code %d, %q; identity %s, want %s", code, stderr, got, want)
+	for form, content := range testtext.Variants("hunter2\n") {
+		if got, code, stderr := restore(content, fromFile); code != 0 || stderr != "" || got != want {
+			t.Errorf("%s: exit code %d, %q; identity %s, want %s", form, code, stderr, got, want)
+		}
+	}
+	if _, code, stderr := restoreSaved(t.Context(), t, []string{"LATCHKEY_INITIAL_CLUSTER_TOKEN="}); code == 0 || !strings.Contains(stderr, "is empty") {
+		t.Errorf("with an empty variable: exit code %d, %q", code, stderr)
 	}
 	for fault, args := range map[string][]string{
 		"is empty":           {fromFile},

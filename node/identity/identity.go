@@ -77,8 +77,9 @@ type Credential struct {
 // a restore and the shell drop but Kubernetes keeps. Clusters of both spellings exist, and store only derived secrets.
 func JoinCredentials(token string) []Credential {
 	spellings, bare := []string{token}, strings.TrimRight(token, "\n")
-	for _, other := range []string{bare, bare + "\n"} {
-		if other != token && token != config.DefaultClusterToken {
+	asText := strings.TrimRight(strings.TrimPrefix(token, "\ufeff"), "\r\n") // as a restore reads a file from Windows
+	for _, other := range []string{bare, bare + "\n", asText} {
+		if !slices.Contains(spellings, other) && token != config.DefaultClusterToken {
 			spellings = append(spellings, other)
 		}
 	}

@@ -95,18 +95,19 @@ func holdsCluster(path string) (bool, error) {
 // loadLayout reads the layout of an earlier run, or else records that of c. The lock must be held.
 func (d *directory) loadLayout(ctx context.Context, c Config) error {
 	path := filepath.Join(d.path, layoutFile)
-	text, err := bounded.ReadFile(path, bounded.Settings)
+	text, err := bounded.ReadText(path, bounded.Settings)
 	if errors.Is(err, fs.ErrNotExist) {
 		d.layout = c.Layout
-		if text, err = json.Marshal(d.layout); err == nil {
-			err = os.WriteFile(path, append(text, '\n'), 0o600)
+		encoded, err := json.Marshal(d.layout)
+		if err != nil {
+			return err
 		}
-		return err
+		return os.WriteFile(path, append(encoded, '\n'), 0o600)
 	} else if err != nil {
 		return err
 	}
 	l := &d.layout
-	if json.Unmarshal(text, l) != nil || l.Validate() != nil || l.Port == 0 {
+	if json.Unmarshal([]byte(text), l) != nil || l.Validate() != nil || l.Port == 0 {
 		return fmt.Errorf("%s is damaged; pass another --dir", path)
 	}
 	if c.Given("nodes") && c.Nodes != l.Nodes || c.Given("shards") && c.Shards != l.Shards || c.Given("port") && c.Port != 0 && c.Port != l.Port {

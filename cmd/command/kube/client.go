@@ -3,8 +3,6 @@ package kube
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +14,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
+	"github.com/latchkey-db/latchkey/internal/base/pemfile"
 )
 
 const (
@@ -47,22 +46,18 @@ func NewClient(environ []string, dir string) (*Client, error) {
 	if host == "" || port == "" {
 		return nil, errors.New("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set; run this command in a pod")
 	}
-	namespace, err := bounded.ReadFile(filepath.Join(dir, "namespace"), bounded.Settings)
+	namespace, err := bounded.ReadText(filepath.Join(dir, "namespace"), bounded.Settings)
 	if err != nil {
 		return nil, fmt.Errorf("read service account: %w", err)
 	}
-	ca, err := bounded.ReadFile(filepath.Join(dir, "ca.crt"), bounded.Certificates)
+	secure, err := pemfile.ClientConfig(filepath.Join(dir, "ca.crt"), "", "")
 	if err != nil {
 		return nil, fmt.Errorf("read service account: %w", err)
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(ca) {
-		return nil, fmt.Errorf("read service account: ca.crt in %s has no certificate", dir)
-	}
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}}
+	transport := &http.Transport{TLSClientConfig: secure}
 	return &Client{
 		http: &http.Client{Transport: transport, Timeout: requestTimeout},
-		url:  "https://" + net.JoinHostPort(host, port), namespace: string(bytes.TrimSpace(namespace)), tokenFile: filepath.Join(dir, "token"),
+		url:  "https://" + net.JoinHostPort(host, port), namespace: strings.TrimSpace(namespace), tokenFile: filepath.Join(dir, "token"),
 	}, nil
 }
 
@@ -71,7 +66,7 @@ type fields = map[string]any
 
 // call sends in and decodes the response into out. Either may be nil.
 func (c *Client) call(ctx context.Context, method, path string, in fields, out any) error {
-	token, err := bounded.ReadFile(c.tokenFile, bounded.Settings) // the kubelet rotates it
+	token, err := bounded.ReadText(c.tokenFile, bounded.Settings) // the kubelet rotates it
 	if err != nil {
 		return err
 	}
@@ -85,7 +80,7 @@ func (c *Client) call(ctx context.Context, method, path string, in fields, out a
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Authorization", "Bearer "+string(bytes.TrimSpace(token)))
+	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(token))
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := c.http.Do(req)
 	if err != nil {

@@ -62,23 +62,6 @@ func ReadText(path string, limit int64) (string, error) {
 	return string(text), nil
 }
 
-// CheckFiles applies a limit to files that a library is about to read. It leaves all other errors to the library.
-// It does not check a pipe, which can be read only once.
-func CheckFiles(limit int64, paths ...string) error {
-	for _, path := range paths {
-		switch info, err := os.Stat(path); {
-		case err != nil:
-		case info.Size() > limit:
-			return tooLarge(path, limit)
-		case info.Mode()&fs.ModeDevice != 0: // a device has no size, and may be endless
-			if _, err := ReadFile(path, limit); errors.Is(err, ErrTooLarge) {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 const (
 	excerptBytes = 256
 	// messageBytes leaves the longest lock metadata whole.

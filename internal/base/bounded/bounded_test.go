@@ -14,13 +14,13 @@ import (
 
 func TestFilesAboveTheLimitAreRefusedUnread(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	if _, err := ReadFile(path, Settings); !errors.Is(err, fs.ErrNotExist) || CheckFiles(Settings, path, "") != nil {
+	if _, err := ReadFile(path, Settings); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
 	if err := os.WriteFile(path, make([]byte, Settings), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if content, err := ReadFile(path, Settings); len(content) != Settings || err != nil || CheckFiles(Settings, path) != nil {
+	if content, err := ReadFile(path, Settings); len(content) != Settings || err != nil {
 		t.Errorf("at the limit: %d bytes, %v", len(content), err)
 	}
 	if err := os.Truncate(path, Settings+1); err != nil {
@@ -28,7 +28,7 @@ func TestFilesAboveTheLimitAreRefusedUnread(t *testing.T) {
 	}
 	var err error
 	used := fuzztest.Allocated(func() { _, err = ReadFile(path, Settings) })
-	if !errors.Is(err, ErrTooLarge) || used > Settings/2 || !errors.Is(CheckFiles(Settings, path), ErrTooLarge) {
+	if !errors.Is(err, ErrTooLarge) || used > Settings/2 {
 		t.Errorf("above the limit: %v after %d bytes of allocations", err, used)
 	}
 }
