@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"strconv"
@@ -48,7 +49,9 @@ func converted(n *yaml.Node) string {
 	case n.Tag == "!!int" && n.Decode(&whole) == nil:
 		return strconv.FormatInt(whole, 10)
 	case n.Tag == "!!float" && n.Decode(&f) == nil:
-		return strconv.FormatFloat(f, 'f', -1, 64)
+		if text, err := json.Marshal(f); err == nil {
+			return string(text)
+		}
 	}
 	return n.Value
 }

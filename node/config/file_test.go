@@ -154,9 +154,11 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 	}
 }
 
-// etcd and release 1.3 read these values as 8 and false.
+// etcd and release 1.3 read these values as numbers and Booleans.
 func TestDataUnderAConvertedNameIsNotAbandoned(t *testing.T) {
-	for text, dir := range map[string]string{"name: 010": "8.latchkey", "name: no": "false.etcd", "data-dir: 010": "8"} {
+	for text, dir := range map[string]string{
+		"name: 010": "8.latchkey", "name: no": "false.etcd", "name: 12e34": "1.2e+35.latchkey", "data-dir: 1.10": "1.1", "data-dir: 010": "8",
+	} {
 		t.Chdir(t.TempDir())
 		if err := os.MkdirAll(filepath.Join(dir, "data"), 0o700); err != nil {
 			t.Fatal(err)
@@ -164,8 +166,8 @@ func TestDataUnderAConvertedNameIsNotAbandoned(t *testing.T) {
 		if _, err := parseFile(t, text); !strings.Contains(fmt.Sprint(err), dir+" exists") {
 			t.Errorf("%s: %v", text, err)
 		}
-	}
-	if _, err := parseFile(t, "name: 010\ndata-dir: 8"); err != nil {
-		t.Error(err)
+		if _, err := parseFile(t, "name: 010\ndata-dir: '"+dir+"'"); err != nil {
+			t.Error(err)
+		}
 	}
 }
