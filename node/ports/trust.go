@@ -81,11 +81,11 @@ func (r *revocations) addFile(name string) error {
 		return err
 	}
 	if len(blocks) == 0 {
-		return fmt.Errorf("it is not a revocation list in DER or PEM format: %w", notDER)
+		return fmt.Errorf("it has no usable list in DER or PEM format: %w", notDER)
 	}
 	for i, block := range blocks {
 		if err := r.add(block.Bytes); err != nil {
-			return fmt.Errorf("PEM block %d is not a revocation list: %w", i+1, err)
+			return fmt.Errorf("parse PEM block %d: %w", i+1, err)
 		}
 	}
 	return nil
@@ -94,7 +94,7 @@ func (r *revocations) addFile(name string) error {
 func (r *revocations) add(der []byte) error {
 	list, err := x509.ParseRevocationList(der)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; the list must have version 2, which openssl ca writes if its configuration sets crlnumber", err)
 	}
 	for i := range list.RevokedCertificateEntries {
 		r.serials[string(list.RevokedCertificateEntries[i].SerialNumber.Bytes())] = true
