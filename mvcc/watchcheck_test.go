@@ -136,7 +136,8 @@ func (x *watchMachine) add(t *rapid.T) {
 	g := x.group(t)
 	o := WatchOptions{
 		PrevKV: rapid.Bool().Draw(t, "prev"), NoPut: rapid.IntRange(0, 4).Draw(t, "no put") == 0, NoDelete: rapid.IntRange(0, 4).Draw(t, "no delete") == 0,
-		Start: rapid.OneOf(rapid.Just(int64(0)), rapid.Int64Range(1, x.m.rev+4)).Draw(t, "start"),
+		Start:         rapid.OneOf(rapid.Just(int64(0)), rapid.Int64Range(1, x.m.rev+4)).Draw(t, "start"),
+		SkipUnchanged: rapid.Bool().Draw(t, "skip unchanged"),
 	}
 	o.Key, o.End = drawRange(t)
 	g.next++

@@ -23,6 +23,9 @@ type WatchOptions struct {
 	// Compacted, unless 0, is a compaction revision that the store may not have applied yet. Events read from history
 	// at or below it have no PrevKv.
 	Compacted int64
+	// SkipUnchanged lets a watcher of one key pass a compaction if the key's version shows that the watcher has no event
+	// there. It must not be set if Start may be a revision of a lost history, as after a restore.
+	SkipUnchanged bool
 	// PrevKV adds the key's previous version to each event.
 	PrevKV bool
 	// PrevValueLimit, if positive, cuts the previous values in events from history to this many bytes. Live events

@@ -136,22 +136,15 @@ func (g *WatchGroup) Add(id int64, o mvcc.WatchOptions) (rev int64) {
 	now := max(g.r.shown.Load(), g.r.presentOf(parts))
 	// A watcher without a start revision begins after this revision, or after a later one if its shards advance meanwhile.
 	o.After = now
-	compacted := g.r.system.State().Order.Compacted
-	o.Compacted = compacted
-	if o.Start > 0 && o.Start < compacted {
-		g.end(id, compacted)
+	state := g.r.system.State()
+	o.Compacted, o.SkipUnchanged = state.Order.Compacted, maySkipUnchanged(o, state)
+	if startsCompacted(o) && !o.SkipUnchanged {
+		g.end(id, o.Compacted)
 	} else {
 		now = max(now, g.open(id, parts, o, nil))
 	}
 	raiseTo(&g.r.shown, now)
 	return now
-}
-
-// end reports a compaction to a watcher that has no feed.
-func (g *WatchGroup) end(id, compacted int64) {
-	g.watches[id] = watcher{}
-	g.ended = append(g.ended, mvcc.WatchBatch{ID: id, CompactRev: compacted})
-	g.signal()
 }
 
 // presentOf returns the highest current revision of some shards. It asks remote shards concurrently.
@@ -253,8 +246,11 @@ func (g *WatchGroup) Poll() (mvcc.WatchBatch, bool, error) {
 		if err != nil {
 			return b, false, err
 		}
-		if ok {
-			f.notify() // there may be more
+		if !ok {
+			continue
+		}
+		f.notify() // there may be more
+		if !g.endIfChanged(b) {
 			raiseTo(&g.r.shown, b.Rev)
 			return b, true, nil
 		}

@@ -56,6 +56,8 @@ type differ struct {
 	// log holds the events since the compaction revision, as the reference tells
 	// them to a watch of everything.
 	log []occurrence
+	// lastCompacted has each key's newest event up to the compaction revision.
+	lastCompacted map[string]*mvccpb.Event
 	// doubled are the revisions in which a key changed more than once.
 	doubled map[int64]bool
 	// compactions are the highest revisions that history was compacted at, rising.
@@ -78,7 +80,8 @@ func newDiffer(tb testing.TB, reference, other *server, seed uint64) *differ {
 	d := &differ{
 		t: tb, servers: [2]*server{reference, other}, gen: newGenerator(seed, l), ledger: make(ledger), started: time.Now(),
 		kinds: map[string]int{}, errs: map[string]int{}, failed: map[string]int{}, doubled: map[int64]bool{}, leases: map[int64]int64{},
-		changed: make(chan struct{}, 1), patience: patience,
+		lastCompacted: map[string]*mvccpb.Event{},
+		changed:       make(chan struct{}, 1), patience: patience,
 	}
 	return d
 }
@@ -343,6 +346,11 @@ func (d *differ) compacted(rev int64) {
 	d.compactions = append(d.compactions, rev)
 	if n := len(d.compactions) - keptHashes; n > 0 {
 		d.compactions = slices.Delete(d.compactions, 0, n)
+	}
+	for _, e := range d.log {
+		if e.GetKv().GetModRevision() <= rev {
+			d.lastCompacted[string(e.GetKv().GetKey())] = e.Event
+		}
 	}
 	d.log = slices.DeleteFunc(d.log, func(e occurrence) bool { return e.GetKv().GetModRevision() < rev })
 	maps.DeleteFunc(d.doubled, func(r int64, _ bool) bool { return r < rev })

@@ -366,12 +366,26 @@ func (d *differ) control(p *streamPair, req proto.Message) *pb.WatchResponse {
 	return resp
 }
 
+// mayPassCompaction reports whether a watch of one key starts at a compacted revision, but may have missed no event.
+// etcd cancels such a watch, and Latchkey can continue it.
+func (d *differ) mayPassCompaction(req *pb.WatchCreateRequest) bool {
+	start := req.GetStartRevision()
+	if len(req.GetRangeEnd()) > 0 || start <= 0 || start >= d.gen.compact {
+		return false
+	}
+	last := d.lastCompacted[string(req.GetKey())]
+	return last.GetKv().GetModRevision() < start || !(&watchModel{req: req}).matches(last)
+}
+
 // create starts a watch and compares the answers.
 func (d *differ) create(p *streamPair, req *pb.WatchCreateRequest) {
 	d.t.Helper()
 	o := d.servers[1].order
 	if o != nil && o.severed(req.GetStartRevision()) {
 		req.StartRevision++
+	}
+	if d.mayPassCompaction(req) {
+		req.RangeEnd = []byte(string(req.GetKey()) + "\x00") // both servers cancel the watch of a range
 	}
 	vague := o != nil && o.vague(req.GetStartRevision())
 	sent := d.request(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}})

@@ -163,7 +163,7 @@ func (f *Feed) nextChange() (c *provider.FeedChange, ok bool) {
 		c.Open = append(c.Open, &provider.Watcher{
 			Id: w.feedID, Key: o.Key, RangeEnd: o.End, From: w.next, Compacted: o.Compacted,
 			PrevKv: o.PrevKV, NoPut: o.NoPut, NoDelete: o.NoDelete, Places: o.SubRevisions,
-			PrevValueLimit: int64(o.PrevValueLimit),
+			PrevValueLimit: int64(o.PrevValueLimit), SkipUnchanged: o.SkipUnchanged,
 		})
 		size += len(o.Key) + len(o.End) + eventOverhead
 	}

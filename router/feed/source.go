@@ -85,7 +85,7 @@ func (s *Source) Change(c *provider.FeedChange) {
 		s.group.Add(w.GetId(), mvcc.WatchOptions{
 			Key: w.GetKey(), End: w.GetRangeEnd(), Resume: max(w.GetFrom(), 1), Compacted: w.GetCompacted(),
 			PrevKV: w.GetPrevKv(), NoPut: w.GetNoPut(), NoDelete: w.GetNoDelete(), SubRevisions: w.GetPlaces(),
-			PrevValueLimit: int(w.GetPrevValueLimit()),
+			PrevValueLimit: int(w.GetPrevValueLimit()), SkipUnchanged: w.GetSkipUnchanged(),
 		})
 	}
 	for _, id := range c.GetClose() {

@@ -942,8 +942,10 @@ type Watcher struct {
 	Places    bool  `protobuf:"varint,9,opt,name=places,proto3" json:"places,omitempty"`
 	// prev_value_limit allows the provider to cut previous values to this many bytes.
 	PrevValueLimit int64 `protobuf:"varint,10,opt,name=prev_value_limit,json=prevValueLimit,proto3" json:"prev_value_limit,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// skip_unchanged lets a watcher of one key pass a compaction that has removed none of its events.
+	SkipUnchanged bool `protobuf:"varint,11,opt,name=skip_unchanged,json=skipUnchanged,proto3" json:"skip_unchanged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Watcher) Reset() {
@@ -1044,6 +1046,13 @@ func (x *Watcher) GetPrevValueLimit() int64 {
 		return x.PrevValueLimit
 	}
 	return 0
+}
+
+func (x *Watcher) GetSkipUnchanged() bool {
+	if x != nil {
+		return x.SkipUnchanged
+	}
+	return false
 }
 
 // Answer has the fields that its query asks for.
@@ -1541,7 +1550,7 @@ const file_router_provider_provider_proto_rawDesc = "" +
 	"\x04feed\x18\x01 \x01(\x04R\x04feed\x125\n" +
 	"\x04open\x18\x02 \x03(\v2!.latchkey.internal.holder.WatcherR\x04open\x12\x14\n" +
 	"\x05close\x18\x03 \x03(\x03R\x05close\x12\x12\n" +
-	"\x04want\x18\x04 \x01(\x03R\x04want\"\x89\x02\n" +
+	"\x04want\x18\x04 \x01(\x03R\x04want\"\xb0\x02\n" +
 	"\aWatcher\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1b\n" +
@@ -1553,7 +1562,8 @@ const file_router_provider_provider_proto_rawDesc = "" +
 	"\tno_delete\x18\b \x01(\bR\bnoDelete\x12\x16\n" +
 	"\x06places\x18\t \x01(\bR\x06places\x12(\n" +
 	"\x10prev_value_limit\x18\n" +
-	" \x01(\x03R\x0eprevValueLimit\"\x86\x03\n" +
+	" \x01(\x03R\x0eprevValueLimit\x12%\n" +
+	"\x0eskip_unchanged\x18\v \x01(\bR\rskipUnchanged\"\x86\x03\n" +
 	"\x06Answer\x12\x1c\n" +
 	"\tresponses\x18\x01 \x03(\fR\tresponses\x128\n" +
 	"\x06hashed\x18\x02 \x01(\v2 .latchkey.internal.holder.HashedR\x06hashed\x127\n" +

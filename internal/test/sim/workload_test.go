@@ -247,7 +247,10 @@ func (w *workload) watchClient() {
 		}
 		switch seen := w.seen.Load(); rnd.IntN(3) {
 		case 0:
-			watch.next = max(w.compacted.Load(), 1, seen-rnd.Int64N(500))
+			watch.next = max(1, seen-rnd.Int64N(500))
+			if watch.end != nil { // a watcher of one key may also start before the compaction
+				watch.next = max(watch.next, w.compacted.Load())
+			}
 		case 1:
 			watch.next = seen + 1 + rnd.Int64N(500)
 		}
