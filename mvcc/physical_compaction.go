@@ -13,6 +13,9 @@ type physicalCompactor struct {
 	epochs epochs
 	// removed is the logical size in bytes of all versions that CompactPhysically has deleted, as of its last commit.
 	removed atomic.Int64
+	// freed is the size in bytes that no longer counts: removed, plus the tombstones at the compaction revision. It does not fall when the
+	// next compaction starts, which removes those tombstones.
+	freed atomic.Int64
 	// done is the compaction revision up to which CompactPhysically has finished and committed its work.
 	done atomic.Int64
 
@@ -20,6 +23,8 @@ type physicalCompactor struct {
 	mu sync.Mutex
 	// bound is the compaction revision that the current or last physical compaction works toward.
 	bound int64
+	// kept is the logical size of the tombstones at bound that the committed parts have visited.
+	kept int64
 	// next is the position in history at which the next pass starts. Invariant: all earlier changes are fully physically compacted for the
 	// compaction revision in bound.
 	next stamp
@@ -33,9 +38,10 @@ type physicalCompactor struct {
 	inJournal bool
 }
 
-// load sets the progress from a committed meta record.
+// load sets the progress from a committed meta record. w.mu must be held, except during a load of the store.
 func (w *physicalCompactor) load(s physicallyCompacted) {
 	w.removed.Store(s.removed)
+	w.freed.Store(max(w.freed.Load(), s.removed+w.kept))
 	w.done.Store(s.rev)
 }
 
@@ -81,7 +87,7 @@ func (s *Store) CompactPhysically(limit int) (done bool, err error) {
 		// so a target that kept rising during the journal's physical compaction could starve them.
 		if bound := w.epochs.bound(); bound != w.bound && !w.inJournal {
 			// Revisit the whole revision: versions at the old bound were kept, and may be removable now.
-			w.bound, w.next.sub = bound, 0
+			w.bound, w.next.sub, w.kept = bound, 0, 0
 		}
 		if w.bound > w.done.Load() {
 			done, err := s.compactJournalLocked(limit)
@@ -126,6 +132,11 @@ func (s *Store) commitPartLocked(p *compactionPass) (err error) {
 	out, next := physicallyCompacted{rev: w.done.Load(), removed: w.removed.Load() + part.removed}, part.next
 	if p.last && len(p.parts) == 0 {
 		out.rev, next = p.bound, stamp{rev: p.bound}
+		journaled, err := s.journaledTombstones(s.state.Load().journal, p.bound)
+		if err != nil {
+			return err
+		}
+		part.kept += journaled
 	}
 	if err := batch.Set(s.layout.meta(metaPhysicallyCompacted), out.encode(), nil); err != nil {
 		return err
@@ -134,6 +145,7 @@ func (s *Store) commitPartLocked(p *compactionPass) (err error) {
 		return err
 	}
 	s.counters.physicallyCompacted.Add(part.versions)
+	w.kept += part.kept
 	w.load(out)
 	w.next = next
 	return nil

@@ -55,6 +55,8 @@ type passPart struct {
 	steps, size int
 	// removed is the logical size of the deleted versions, and versions their number.
 	removed, versions int64
+	// kept is the logical size of the tombstones at the bound, which stay.
+	kept int64
 }
 
 // changedKey summarizes the changes of one key within a part.
@@ -245,6 +247,8 @@ func (p *compactionPass) visitVersion(versions *forward, c *changedKey, budget *
 		c.part.removed += v.bytes()
 		c.part.versions++
 		c.part.erase.add(k)
+	} else if v.dead {
+		c.part.kept += v.bytes()
 	}
 	return v, nil
 }

@@ -368,7 +368,7 @@ func (m *model) sizes() (retained, live int64) {
 		if c.rev <= m.compact {
 			newest[string(c.kv.Key)] = c
 		}
-		if c.rev >= m.compact {
+		if c.rev > m.compact || c.rev == m.compact && !c.dead {
 			retained += size(c)
 		}
 	}

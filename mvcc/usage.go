@@ -89,6 +89,9 @@ func (s *sizeScan) superseded(v *View) (more bool, err error) {
 			return false, err
 		}
 		left.count, left.bytes = left.count-1, left.bytes-len(key)-recordLen(&stored.header)
+		if stored.dead && at.rev <= v.compact {
+			continue // as in Size
+		}
 		if it, ok := v.cur.GetHint(probe.of(key), &hint); at.rev <= v.rev && (!ok || it.stamp() != at) {
 			s.visit(key, stored.bytes(), false)
 		}
@@ -100,11 +103,9 @@ func (s *sizeScan) superseded(v *View) (more bool, err error) {
 func (s *sizeScan) journaled(v *View) (more bool, _ error) {
 	s.journal.from, s.journal.work = max(s.journal.from, v.compact), 0
 	err := v.journal.scan(&s.journal, func(c *journalChange) bool {
-		if created := c.created(); c.deletes() && c.rev > v.compact {
-			s.visit(c.key, created.bytes(), false)
-		}
-		if tombstone := c.version(); c.deletes() {
-			s.visit(c.key, tombstone.bytes(), false)
+		if c.deletes() && c.rev > v.compact {
+			s.visit(c.key, c.created().bytes(), false)
+			s.visit(c.key, c.version().bytes(), false)
 		}
 		return true
 	})

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/sync/errgroup"
 
@@ -97,4 +98,29 @@ func TestDiskSpaceReturnsAfterCompaction(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+func TestDeletingKeysWithEmptyValuesFreesTheQuota(t *testing.T) {
+	t.Parallel()
+	for _, splits := range []string{"", "k/5"} {
+		t.Run("splits="+splits, func(t *testing.T) {
+			t.Parallel()
+			const quota = 1 << 20
+			s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota), "--initial-splits="+splits)
+			var err error
+			for i := 0; err == nil; i++ {
+				_, err = s.C.Put(s.Bound(), fmt.Sprintf("k/%d/%020000d", i%10, i), "")
+			}
+			if !errors.Is(err, rpctypes.ErrNoSpace) {
+				t.Fatalf("the put that is too much: %v", err)
+			}
+			s.DeletePrefix("k/")
+			s.Compact(s.Revision())
+			_, err = s.C.AlarmDisarm(s.Bound(), &clientv3.AlarmMember{})
+			succeed(t, err)
+			s.Put("again", strings.Repeat("v", quota/3))
+			s.Restart()
+			s.Put("after a restart", strings.Repeat("v", quota/3))
+		})
+	}
 }
