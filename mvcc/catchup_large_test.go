@@ -83,3 +83,79 @@ func TestPrevValueLimit(t *testing.T) {
 		g.Close()
 	}
 }
+
+// drainPaced is drain for a paced group, whose steps it runs.
+func drainPaced(t *testing.T, g *Group, pacer *manualPacer) string {
+	t.Helper()
+	got := drain(t, g)
+	for pacer.step() {
+		got += drain(t, g)
+	}
+	return got
+}
+
+// Readers of a large revision wait for each other, so their pins would keep the space for the sum of their reads.
+func TestPhysicalCompactionDoesNotWaitForAReadOfALargeRevision(t *testing.T) {
+	const keys, valueBytes = 700, 10 << 10
+	for _, parked := range []bool{false, true} {
+		e, value := memEnv(t), strings.Repeat("v", valueBytes)
+		rev, g := deleteMany(t, e, keys, value), e.s.NewGroup()
+		defer g.Close()
+		next, waits := e.put("p/next", "v"), 0
+		pacer := &manualPacer{limit: math.MaxInt, yield: func(bytes int) bool {
+			if bytes <= maxPacedBytes {
+				return true
+			}
+			if waits++; waits == 1 {
+				mustSucceed(t, e.compact(next))
+			}
+			for range 100 {
+				_, err := e.s.CompactPhysically(keys)
+				mustSucceed(t, err)
+			}
+			if size := e.s.Size(); size > valueBytes {
+				t.Errorf("parked %v: %d bytes are left while the read waits", parked, size)
+			}
+			return true
+		}}
+		g.Pace(pacer, nil)
+		g.Add(1, WatchOptions{Key: []byte("p/"), End: []byte("p0"), Start: rev, PrevKV: true})
+		if parked { // as by the key locks of a cross-shard delete
+			g.watchers[1].pinHistoryLocked(e.s.state.Load())
+		}
+		equal(t, "the quick read", drain(t, g), "")
+		pacer.step()
+		b, _, err := g.Poll()
+		if err != nil || len(b.Events) != keys || waits == 0 {
+			t.Fatalf("%d events after %d waits: %v", len(b.Events), waits, err)
+		}
+		for _, ev := range b.Events {
+			if string(ev.PrevKv.GetValue()) != value {
+				t.Fatalf("the event of %q lacks its previous value", ev.Kv.Key)
+			}
+		}
+		equal(t, "the next batch", drainPaced(t, g, pacer), fmt.Sprintf("1: PUT p/next@%d header %[1]d\n", next))
+	}
+}
+
+// A read that has released its pin must not look for the next change, because compaction may have removed it.
+func TestCompactionDuringALargeRevisionIsReported(t *testing.T) {
+	e := memEnv(t)
+	e.s.scanLimits.step, e.s.scanLimits.quick, e.s.scanLimits.sparse = 100, 0, 1
+	rev, g := deleteMany(t, e, 150, "v"), e.s.NewGroup()
+	defer g.Close()
+	e.put("w/missed", "v")
+	e.del("w/missed", "")
+	last := e.put("other", "v")
+	pacer := &manualPacer{limit: math.MaxInt, yield: func(int) bool {
+		mustSucceed(t, e.compact(last))
+		for range 100 {
+			_, err := e.s.CompactPhysically(1000)
+			mustSucceed(t, err)
+		}
+		return true
+	}}
+	g.Pace(pacer, nil)
+	g.Add(1, WatchOptions{Key: []byte("w/"), End: []byte("w0"), Start: rev})
+	equal(t, "the batches", drainPaced(t, g, pacer), fmt.Sprintf("1: compacted %d header 0\n", last))
+}

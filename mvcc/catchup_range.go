@@ -19,7 +19,7 @@ func (c *catchUp) runRange() (err error) {
 			continue
 		}
 		start := c.from
-		if err = c.scan(); err == nil && c.from <= c.to && !c.full {
+		if err = c.scan(); err == nil && c.from <= c.to && !c.full && !c.detached {
 			err = c.skip(start)
 		}
 	}

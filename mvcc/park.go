@@ -22,7 +22,7 @@ func (h *hub) unsyncLocked(set keys.Set, st *state) {
 
 // historyPin protects a watcher's unread history from CompactPhysically. A synced watcher gets a pin when a key lock forces it to
 // read history, so that a compaction cannot remove events that it would have received live. The pin is released when the
-// watcher catches up, or when it lags through two compactions, which indicates a slow client.
+// watcher catches up, when it reads a very large revision, or when it lags through two compactions, which indicates a slow client.
 type historyPin struct {
 	// epoch is the pinned epoch, compact its compaction revision, and base the revision of its newest compacted change.
 	epoch         *epoch
