@@ -64,7 +64,7 @@ func (c *budgetedCall) buildUntilReserved(ctx context.Context, req any, handler 
 
 // reserveResult reserves memory for the response of a call that cannot be repeated. If the budget is full, the response is
 // still sent, because the call has taken effect. The exception is an acquire that did not get the lock: it changed nothing
-// and may list many holders, so it fails instead.
+// and lists holders with their metadata, so it fails instead.
 func (c *budgetedCall) reserveResult(ctx context.Context, resp any) error {
 	err := c.meter.Charge(ctx, int64(messageSize(resp)))
 	if r, ok := resp.(*latchkeyv1.AcquireResponse); err == nil || !ok || r.GetAcquired() {

@@ -151,7 +151,7 @@ func (s *locksService) acquired(
 	if late, ok := errors.AsType[*lock.NotGrantedError](err); ok {
 		resp := &latchkeyv1.AcquireResponse{
 			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.entryMessages(late.Queue.Holders()), Revision: late.Queue.Revision,
-			MinimumHold: late.Queue.Minimum != nil,
+			HolderCount: int32(late.HolderCount), MinimumHold: late.Queue.Minimum != nil,
 		}
 		resp.DelayedMs, resp.DelayedToken, err = s.delay(ctx, &late.Queue)
 		return resp, err
@@ -190,7 +190,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		Name: r.GetLockKey(), Client: r.GetClientId(), HolderName: r.GetHolderName(), ID: r.GetRequestId(), Session: r.GetSessionId(),
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
-		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(), HoldersOnly: true,
+		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(),
 	}
 	var ok bool
 	req.Mode, ok = modeNames[r.GetMode()]
@@ -232,7 +232,7 @@ func (s *locksService) Validate(ctx context.Context, r *latchkeyv1.ValidateReque
 		if err != nil {
 			return nil, err
 		}
-		return &latchkeyv1.ValidateResponse{Valid: valid, Holders: s.entryMessages(holders)}, nil
+		return &latchkeyv1.ValidateResponse{Valid: valid, Holders: s.entryMessages(holders.Listed), HolderCount: int32(holders.Count)}, nil
 	})
 }
 
@@ -301,7 +301,9 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		}
 		resp := &latchkeyv1.ListResponse{Cursor: base64.RawURLEncoding.EncodeToString([]byte(page.Cursor)), Revision: page.Revision}
 		for _, l := range page.Locks {
-			summary := &latchkeyv1.LockSummary{LockKey: utf8Text(l.Name), Holders: s.entryMessages(l.Holders), Waiters: int32(l.Waiters)}
+			summary := &latchkeyv1.LockSummary{
+				LockKey: utf8Text(l.Name), Holders: s.entryMessages(l.Holders.Listed), HolderCount: int32(l.Holders.Count), Waiters: int32(l.Waiters),
+			}
 			if p := cmp.Or(l.Delayed, l.Minimum); p != nil {
 				summary.DelayedToken, summary.MinimumHold = p.Token, l.Minimum != nil
 			}
@@ -319,8 +321,8 @@ func (s *locksService) addValues(ctx context.Context, page *lock.Page, resp *lat
 	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
 	defer cancel()
 	for i, l := range page.Locks {
-		if len(l.Holders) == 1 && ctx.Err() == nil {
-			resp.Locks[i].Holders[0].Value = utf8Text(s.locks.Value(ctx, &l.Holders[0], page.Revision, listedValueBytes))
+		if l.Holders.Count == 1 && ctx.Err() == nil {
+			resp.Locks[i].Holders[0].Value = utf8Text(s.locks.Value(ctx, &l.Holders.Listed[0], page.Revision, listedValueBytes))
 		}
 	}
 }

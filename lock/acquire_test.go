@@ -161,7 +161,7 @@ func TestLeaseWhileWaiting(t *testing.T) {
 			t.Errorf("renewed what is over: %v", err)
 		}
 		e.release(g) // too late, and no harm
-		if valid, holders, err := e.Validate(e.ctx(), "l", next.Token); !valid || err != nil || len(holders) != 1 || holders[0].Client != "c" {
+		if valid, holders, err := e.Validate(e.ctx(), "l", next.Token); !valid || err != nil || holders.Count != 1 || holders.Listed[0].Client != "c" {
 			t.Errorf("%v, %+v, %v", valid, holders, err)
 		}
 		if valid, _, _ := e.Validate(e.ctx(), "l", g.Token); valid {

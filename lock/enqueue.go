@@ -110,11 +110,11 @@ func (t *ticket) examine(x *index) error {
 		if err := t.mayJoin(); err != nil || t.found.Holds || len(calls) == 0 || callIndex(calls, t.request) >= 0 {
 			return err
 		}
-		return x.refusal(t.name, x.ahead(t.found.EntryRef), t.r.HoldersOnly)
+		return x.refusal(t.name, x.ahead(t.found.EntryRef))
 	}
 	taken, ok := x.queue.Admits(t.r.kind())
 	if !ok {
-		return x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
+		return x.refusal(t.name, x.entries.Len())
 	}
 	t.check = t.admission(x.rev, taken)
 	return nil

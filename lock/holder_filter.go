@@ -36,7 +36,9 @@ func (f *holderFilter) matches(kvs []*mvccpb.KeyValue) bool {
 	mayContain := func(kv *mvccpb.KeyValue) bool {
 		return bytes.Contains(kv.Value, f.plain) || bytes.Contains(kv.Value, []byte(`\u`))
 	}
-	return slices.ContainsFunc(kvs, mayContain) && slices.ContainsFunc(standings(kvs).Holders(), func(holder Standing) bool {
-		return strings.Contains(holder.Client, f.text) || strings.Contains(string(holder.HolderName), f.text) || strings.Contains(holder.Metadata, f.text)
-	})
+	return slices.ContainsFunc(kvs, mayContain) && slices.ContainsFunc(standings(kvs).Holders(), f.matchesHolder)
+}
+
+func (f *holderFilter) matchesHolder(holder Standing) bool {
+	return strings.Contains(holder.Client, f.text) || strings.Contains(string(holder.HolderName), f.text) || strings.Contains(holder.Metadata, f.text)
 }

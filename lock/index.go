@@ -21,8 +21,8 @@ type index struct {
 	// byKey has all keys of the queue. Each is also in entries, or in delayKeys if it is a lock-delay key or hold key.
 	byKey              map[string]*Standing
 	entries, delayKeys *btree.BTreeG[*Standing]
-	// holders caches the result of allHolders, and is nil after a holder has changed.
-	holders []Standing
+	// leftovers has those of delayKeys whose entry is gone.
+	leftovers *btree.BTreeG[*Standing]
 }
 
 func inQueueOrder(a, b *Standing) bool {
@@ -35,6 +35,7 @@ func newIndex(kvs []*mvccpb.KeyValue) *index {
 	x := &index{
 		queue: queue.New(nil), byKey: make(map[string]*Standing, len(kvs)),
 		entries: btree.NewBTreeGOptions(inQueueOrder, options), delayKeys: btree.NewBTreeGOptions(inQueueOrder, options),
+		leftovers: btree.NewBTreeGOptions(inQueueOrder, options),
 	}
 	for _, kv := range kvs {
 		x.put(kv)
@@ -52,9 +53,6 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 			return false
 		}
 		e.Holds = old.Holds
-		if e.Holds {
-			x.holders = nil
-		}
 		*old = *e
 		return true
 	}
@@ -68,6 +66,7 @@ func (x *index) put(kv *mvccpb.KeyValue) bool {
 	} else {
 		x.entries.Set(e)
 	}
+	x.updateLeftovers(e.Token)
 	x.advance()
 	return true
 }
@@ -81,19 +80,33 @@ func (x *index) remove(key string) bool {
 	delete(x.byKey, key)
 	if e.Auxiliary {
 		x.delayKeys.Delete(e)
+		x.leftovers.Delete(e)
 	} else {
 		x.entries.Delete(e)
-	}
-	if e.Holds {
-		x.holders = nil
+		x.updateLeftovers(e.Token)
 	}
 	x.queue.Delete(key, e.Token)
 	x.advance()
 	return e.Permits >= 0 // a forged entry may have made room for other holders
 }
 
+// updateLeftovers lists or unlists the lock-delay keys and hold keys of a token, after a change to the keys with that token.
+func (x *index) updateLeftovers(token int64) {
+	x.delayKeys.Ascend(&Standing{EntryRef: EntryRef{Token: token}}, func(e *Standing) bool {
+		switch {
+		case e.Token != token:
+			return false
+		case firstWithToken(x.entries, token) == nil:
+			x.leftovers.Set(e)
+		default:
+			x.leftovers.Delete(e)
+		}
+		return true
+	})
+}
+
 func (x *index) advance() {
-	x.queue.Advance(func(k *queue.Key) { x.byKey[k.Name].Holds, x.holders = true, nil })
+	x.queue.Advance(func(k *queue.Key) { x.byKey[k.Name].Holds = true })
 }
 
 // ahead returns the number of entries ahead of p, which need not be in the queue.
@@ -124,41 +137,28 @@ func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing
 	return found
 }
 
-// allHolders returns the holders in queue order. Callers share the slice and must not change it.
-func (x *index) allHolders() []Standing {
-	if x.holders == nil {
-		x.holders = x.head(func(e *Standing) bool { return e.Holds })
+// holders counts the holders, and lists copies of the oldest, at most limit.
+func (x *index) holders(limit int) Holders {
+	h := Holders{Count: sort.Search(x.entries.Len(), func(i int) bool {
+		e, _ := x.entries.GetAt(i)
+		return !e.Holds
+	})}
+	h.Listed = make([]Standing, min(h.Count, limit))
+	for i := range h.Listed {
+		e, _ := x.entries.GetAt(i)
+		h.Listed[i] = *e
+		h.Listed[i].Position = i
 	}
-	return x.holders
-}
-
-// head returns copies of the first entries, as long as they are wanted.
-func (x *index) head(wanted func(*Standing) bool) []Standing {
-	list := []Standing{}
-	x.entries.Scan(func(e *Standing) bool {
-		if !wanted(e) {
-			return false
-		}
-		list = append(list, *e)
-		list[len(list)-1].Position = len(list) - 1
-		return true
-	})
-	return slices.Clip(list)
+	return h
 }
 
 // refusal returns the error for a request that gives up at a position.
-func (x *index) refusal(name string, position int, holdersOnly bool) *NotGrantedError {
-	q := Queue{Name: name, Revision: x.rev}
-	if holdersOnly {
-		q.Entries = x.allHolders()
-	} else {
-		q.Entries = x.head(func(*Standing) bool { return true })
-	}
-	x.delayKeys.Scan(func(e *Standing) bool {
-		if firstWithToken(x.entries, e.Token) == nil {
-			q.noteLeftover(e)
-		}
-		return e.Holds
+func (x *index) refusal(name string, position int) *NotGrantedError {
+	holders := x.holders(maxListedHolders)
+	q := Queue{Name: name, Revision: x.rev, Entries: holders.Listed}
+	x.leftovers.Scan(func(e *Standing) bool {
+		q.noteLeftover(e)
+		return e.Holds && q.Minimum == nil
 	})
-	return &NotGrantedError{Queue: q, Position: position}
+	return &NotGrantedError{Queue: q, HolderCount: holders.Count, Position: position}
 }

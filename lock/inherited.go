@@ -32,7 +32,7 @@ func (t *ticket) passInherited(ctx context.Context) error {
 		err := t.s.query(ctx, query{name: t.name, visit: func(x *index) {
 			t.found = x.get(t.key)
 			if t.found != nil && (t.try || !time.Now().Before(t.deadline)) {
-				refusal = x.refusal(t.name, x.entries.Len(), t.r.HoldersOnly)
+				refusal = x.refusal(t.name, x.entries.Len())
 			}
 		}})
 		switch {

@@ -3,6 +3,7 @@ package lock
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -10,6 +11,21 @@ import (
 
 	"github.com/latchkey-db/latchkey/router"
 )
+
+const (
+	// maxListedHolders bounds the holders in a refusal, a validation or a list of locks. A shared lock can have thousands.
+	maxListedHolders = 10
+	// listAllToken makes Validate list all holders. No entry has it, because the first write has revision 2.
+	listAllToken = 1
+)
+
+// Holders describes the holders of a lock.
+type Holders struct {
+	// Listed has some of the holders, in queue order.
+	Listed []Standing
+	// Count is the number of all holders.
+	Count int
+}
 
 // Queue is a lock's holders and waiters at one revision.
 type Queue struct {
@@ -86,16 +102,24 @@ func (s *Service) Get(ctx context.Context, name string) (*Queue, error) {
 	return q, nil
 }
 
-// Validate reports whether a token belongs to a holder, and returns the holders.
-func (s *Service) Validate(ctx context.Context, name string, token int64) (valid bool, holders []Standing, err error) {
+// Validate reports whether a token belongs to a holder. It lists that holder and the oldest others, or all holders if the token is 1.
+func (s *Service) Validate(ctx context.Context, name string, token int64) (valid bool, holders Holders, err error) {
 	if err := checkToken(name, "", token); err != nil {
-		return false, nil, err
+		return false, Holders{}, err
+	}
+	limit := maxListedHolders
+	if token == listAllToken {
+		limit = math.MaxInt
 	}
 	err = s.query(ctx, query{name: name, visit: func(x *index) {
 		e := firstWithToken(x.entries, token)
-		valid, holders = e != nil && e.Holds, x.allHolders()
+		valid, holders = e != nil && e.Holds, x.holders(limit)
+		if last := len(holders.Listed) - 1; valid && last >= 0 && holders.Listed[last].Token < token {
+			e.Position = x.ahead(e.EntryRef)
+			holders.Listed[last] = *e
+		}
 	}})
-	return valid, slices.Clone(holders), err
+	return valid, holders, err
 }
 
 // Remaining returns the remaining TTL of an entry's lease, or 0 if it has expired or was revoked.

@@ -19,7 +19,7 @@ import (
 // names returns the names of a page, with how many hold and wait.
 func (p *Page) names() (all []string) {
 	for _, l := range p.Locks {
-		all = append(all, fmt.Sprint(l.Name, " ", len(l.Holders), "+", l.Waiters))
+		all = append(all, fmt.Sprint(l.Name, " ", l.Holders.Count, "+", l.Waiters))
 	}
 	return all
 }

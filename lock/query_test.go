@@ -77,10 +77,10 @@ func TestSharedHoldersDoNotReadTheQueue(t *testing.T) {
 			for _, g := range grants {
 				_, err := e.Renew(e.ctx(), "l", "", g.Token, 0)
 				check(e.t, err)
-				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || len(holders) != longQueue {
-					e.t.Fatalf("valid %v with %d holders: %v", valid, len(holders), err)
+				if valid, holders, err := e.Validate(e.ctx(), "l", g.Token); !valid || holders.Count != longQueue {
+					e.t.Fatalf("valid %v with %d holders: %v", valid, holders.Count, err)
 				}
-				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue || len(not.Queue.Entries) != longQueue {
+				if not := e.notGranted(&Request{Name: "l", TTL: time.Hour}); not.Position != longQueue || not.HolderCount != longQueue {
 					e.t.Fatalf("refused at position %d", not.Position)
 				}
 			}
@@ -127,16 +127,19 @@ func TestQueriesAgreeWithTheStore(t *testing.T) {
 			_, err := direct.To(e.router).Txn(e.ctx(), &pb.TxnRequest{Success: []*pb.RequestOp{op}})
 			check(e.t, err)
 			var got Queue
+			var holders int
 			positions := map[string]int{}
 			check(e.t, e.query(e.ctx(), query{name: "l", renewal: step%2 == 0, visit: func(x *index) {
-				got = x.refusal("l", 0, step%3 != 0).Queue
+				refusal := x.refusal("l", 0)
+				got, holders = refusal.Queue, refusal.HolderCount
 				for _, p := range x.entries.Items() {
 					positions[p.Key] = x.ahead(p.EntryRef)
 				}
 			}}))
 			want, err := e.Get(e.ctx(), "l")
 			check(e.t, err)
-			same := len(positions) == len(want.Entries) && reflect.DeepEqual(got.Holders(), want.Holders()) && reflect.DeepEqual(got.Delayed, want.Delayed)
+			same := len(positions) == len(want.Entries) && holders == len(want.Holders()) &&
+				reflect.DeepEqual(got.Entries, want.Holders()[:min(holders, maxListedHolders)]) && reflect.DeepEqual(got.Delayed, want.Delayed)
 			for _, p := range want.Entries {
 				same = same && positions[p.Key] == p.Position
 			}

@@ -72,9 +72,6 @@ type Request struct {
 	// KeepPosition keeps a waiter's entries for five seconds if the caller hangs up or gets a transient
 	// error, so that a retry finds them. It requires ID, and Client or Session.
 	KeepPosition bool
-	// HoldersOnly makes a NotGrantedError list only the holders, so that its cost does not grow with the number of
-	// waiters. Its Queue.Entries is then shared and must not be changed.
-	HoldersOnly bool
 	// SkipRenewal grants a free lock without renewing Session, which it requires. The grant's Life is then zero.
 	SkipRenewal bool
 	// Waiting, unless nil, is called with the key of each queue entry that has to wait. The call waits for it.

@@ -25,7 +25,7 @@ func (h *Handler) acquire(ctx context.Context, r *acquireJSON) (int, any, error)
 	case !resp.GetAcquired():
 		return http.StatusConflict, notAcquiredJSON{
 			Code: apierr.CodeNotAcquired, LockKey: resp.GetLockKey(), ClientID: r.ClientID, Position: resp.GetPosition(),
-			Holders: lockjson.QueueEntriesOf(resp.GetHolders()), Revision: resp.GetRevision(),
+			Holders: lockjson.QueueEntriesOf(resp.GetHolders()), HolderCount: resp.GetHolderCount(), Revision: resp.GetRevision(),
 			DelayedMS: resp.GetDelayedMs(), DelayedToken: resp.GetDelayedToken(), MinimumHold: resp.GetMinimumHold(),
 		}, nil
 	}
@@ -64,7 +64,7 @@ func (h *Handler) release(ctx context.Context, r *releaseJSON) (int, any, error)
 
 func (h *Handler) validate(ctx context.Context, r *validateJSON) (int, any, error) {
 	resp, err := h.calls.Validate(ctx, &latchkeyv1.ValidateRequest{LockKey: r.LockKey, FencingToken: r.FencingToken})
-	return http.StatusOK, validatedJSON{Valid: resp.GetValid(), Holders: lockjson.QueueEntriesOf(resp.GetHolders())}, err
+	return http.StatusOK, validatedJSON{Valid: resp.GetValid(), Holders: lockjson.QueueEntriesOf(resp.GetHolders()), HolderCount: resp.GetHolderCount()}, err
 }
 
 func (h *Handler) forceRelease(ctx context.Context, r *forceReleaseJSON) (int, any, error) {

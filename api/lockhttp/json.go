@@ -60,6 +60,7 @@ type notAcquiredJSON struct {
 	ClientID     string                `json:"client_id"`
 	Position     int32                 `json:"position"`
 	Holders      []lockjson.QueueEntry `json:"holders"`
+	HolderCount  int32                 `json:"holder_count"`
 	Revision     int64                 `json:"revision"`
 	DelayedMS    int64                 `json:"delayed_ms,omitempty"`
 	DelayedToken int64                 `json:"delayed_token,omitempty"`
@@ -102,8 +103,9 @@ type validateJSON struct {
 }
 
 type validatedJSON struct {
-	Valid   bool                  `json:"valid"`
-	Holders []lockjson.QueueEntry `json:"holders"`
+	Valid       bool                  `json:"valid"`
+	Holders     []lockjson.QueueEntry `json:"holders"`
+	HolderCount int32                 `json:"holder_count"`
 }
 
 type forceReleaseJSON struct {

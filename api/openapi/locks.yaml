@@ -65,7 +65,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/Validate'}}}
       responses:
         '200':
-          description: The result and the current holders.
+          description: The result, some of the current holders, and their number.
           content: {application/json: {schema: {$ref: '#/components/schemas/Validated'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/locks/force-release:
@@ -412,7 +412,8 @@ components:
         lock_key: {type: string}
         client_id: {type: string}
         position: {type: integer, format: int32, description: 'The number of entries ahead of the caller, including holders.'}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'The oldest holders, at most ten.'}
+        holder_count: {type: integer, format: int32, description: The number of all holders.}
         revision: {type: integer, format: int64}
         delayed_ms: {type: integer, format: int64}
         delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
@@ -508,7 +509,8 @@ components:
       type: object
       properties:
         valid: {type: boolean}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'At most ten holders: that of the token, if it is valid, and the oldest others. With the token 1, all holders.'}
+        holder_count: {type: integer, format: int32, description: The number of all holders.}
     ForceRelease:
       type: object
       additionalProperties: false
@@ -536,7 +538,8 @@ components:
       type: object
       properties:
         lock_key: {type: string}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'The oldest holders, at most ten. If there are more, the holder parameter selects among them.'}
+        holder_count: {type: integer, format: int32, description: The number of all holders.}
         waiters: {type: integer, format: int32}
         delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
         minimum_hold: {type: boolean}

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"math"
 	"strings"
 	"time"
 
@@ -54,36 +54,43 @@ func (f *lockFlags) isWaiting(ctx context.Context, c *client.Client, key string)
 	if err != nil || len(entry.Kvs) == 0 {
 		return false, err
 	}
-	holders, err := f.holders(ctx, c)
-	if err != nil {
-		return false, err
-	}
-	return !slices.ContainsFunc(holders, func(h *latchkeyv1.Place) bool { return string(h.Key) == key }), nil
+	resp, err := f.validate(ctx, c, entry.Kvs[0].CreateRevision)
+	return err == nil && !resp.GetValid(), err
 }
 
-// holders returns the lock's holders. It prefers Validate to Client.Holders, which downloads all waiters and nested locks.
-func (f *lockFlags) holders(ctx context.Context, c *client.Client) ([]*latchkeyv1.Place, error) {
+// validate checks a token, and returns some of the lock's holders. It prefers Validate to Client.Holders, which downloads
+// all waiters and nested locks.
+func (f *lockFlags) validate(ctx context.Context, c *client.Client, token int64) (*latchkeyv1.ValidateResponse, error) {
 	resp, err := f.request(ctx, func(ctx context.Context) (*latchkeyv1.ValidateResponse, error) {
-		anyToken := &latchkeyv1.ValidateRequest{LockKey: f.name, FencingToken: 1}
-		return latchkeyv1.NewLocksClient(c.Etcd().ActiveConnection()).Validate(ctx, anyToken, anySize)
+		r := &latchkeyv1.ValidateRequest{LockKey: f.name, FencingToken: token}
+		return latchkeyv1.NewLocksClient(c.Etcd().ActiveConnection()).Validate(ctx, r, anySize)
 	})
 	if status.Code(err) != codes.Unimplemented {
-		return resp.GetHolders(), err
+		return resp, err
 	}
 	holders, err := c.Holders(ctx, f.name) // etcd has no lock service
-	var places []*latchkeyv1.Place
+	resp = &latchkeyv1.ValidateResponse{HolderCount: int32(len(holders))}
 	for _, h := range holders {
-		places = append(places, &latchkeyv1.Place{Key: []byte(h.Key), FencingToken: int64(h.Token), ClientId: h.Client, HolderName: h.Name, Metadata: h.Metadata})
+		resp.Valid = resp.Valid || int64(h.Token) == token
+		resp.Holders = append(resp.Holders, &latchkeyv1.Place{
+			Key: []byte(h.Key), FencingToken: int64(h.Token), ClientId: h.Client, HolderName: h.Name, Metadata: h.Metadata,
+		})
 	}
-	return places, err
+	return resp, err
 }
 
 // explainBusy adds the lock's holders to err, and a former holder that keeps it busy. It omits whatever it cannot read.
 func (f *lockFlags) explainBusy(ctx context.Context, c *client.Client, err error) error {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
-	if holders, _ := f.holders(ctx, c); len(holders) > 0 {
-		err = fmt.Errorf("%w; it is held by %s", err, describeHolders(holders))
+	resp, _ := f.validate(ctx, c, math.MaxInt64) // any token yields the oldest holders; nil after an error
+	if holders := resp.GetHolders(); len(holders) > 0 {
+		count := max(int(resp.GetHolderCount()), len(holders))
+		err = fmt.Errorf("%w; it is held by %s", err, describeHolders(holders, count))
+		// Get downloads the whole queue. No former holder can delay an exclusive one, and among many holders it hardly matters.
+		if holders[0].GetMode() == latchkeyv1.Mode_EXCLUSIVE && holders[0].GetOf() == 0 || count > len(holders) {
+			return err
+		}
 	}
 	state, _ := latchkeyv1.NewLocksClient(c.Etcd().ActiveConnection()).Get(ctx, &latchkeyv1.GetRequest{LockKey: f.name}) // nil after an error
 	if state.GetDelayedToken() == 0 {
@@ -93,8 +100,8 @@ func (f *lockFlags) explainBusy(ctx context.Context, c *client.Client, err error
 	return fmt.Errorf("%w; the %s of former holder %d ends in about %v", err, delayKind(state.GetMinimumHold()), state.GetDelayedToken(), left)
 }
 
-// describeHolders abbreviates and quotes the holders' texts, which other users have chosen.
-func describeHolders(holders []*latchkeyv1.Place) string {
+// describeHolders abbreviates and quotes the holders' texts, which other users have chosen. count includes unlisted holders.
+func describeHolders(holders []*latchkeyv1.Place, count int) string {
 	var names []string
 	for _, h := range holders[:min(len(holders), namedHolders)] {
 		details := fmt.Sprint("token ", h.FencingToken)
@@ -104,7 +111,7 @@ func describeHolders(holders []*latchkeyv1.Place) string {
 		names = append(names, fmt.Sprintf("%q (%s)", abbreviate(cmp.Or(h.Metadata, h.HolderName, string(h.Key))), details))
 	}
 	text := strings.Join(names, ", ")
-	if more := len(holders) - len(names); more > 0 {
+	if more := count - len(names); more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text

@@ -139,6 +139,9 @@ func (p *printer) summary(l *latchkeyv1.LockSummary) {
 			metadata = append(metadata, abbreviate(text))
 		}
 	}
+	if more := int(l.HolderCount) - len(l.Holders); more > 0 {
+		names = append(names, fmt.Sprintf("(+%d)", more))
+	}
 	if l.DelayedToken != 0 {
 		names, token = append(names, "("+delayKind(l.MinimumHold)+")"), fmt.Sprint(l.DelayedToken)
 	}

@@ -35,10 +35,10 @@ func TestLockCommandNamesTheHolder(t *testing.T) {
 func TestLockCommandAbbreviatesTheHolders(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(l *locks) {
-		for i := range 5 {
-			l.acquire(l.open(), client.Shared(), client.As(fmt.Sprint(i, strings.Repeat("c", 255))), client.Metadata(strings.Repeat("m", 4096)))
+		for i := range 12 {
+			l.acquire(l.open(), client.Shared(), client.As(fmt.Sprint(i, strings.Repeat("c", 254))), client.Metadata(strings.Repeat("m", 4096)))
 		}
-		if code, _, said := outcome(l.T, l.command("--wait", "0")); code != 75 || !strings.HasSuffix(said, " and 2 more\n") || len(said) > 600 {
+		if code, _, said := outcome(l.T, l.command("--wait", "0")); code != 75 || !strings.HasSuffix(said, " and 9 more\n") || len(said) > 600 {
 			l.Errorf("got %d, %q", code, said)
 		}
 	})

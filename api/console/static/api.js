@@ -21,9 +21,9 @@ import { currentLogin, sessionEvents } from "./session.js";
  * @property {number} [minimum_remaining_ms]
  * @property {string} [metadata]
  */
-/** @typedef {{lock_key: string, holders: Entry[], waiters: number, delayed_token?: string, minimum_hold?: boolean}} Summary */
+/** @typedef {{lock_key: string, holders: Entry[], holder_count: number, waiters: number, delayed_token?: string, minimum_hold?: boolean}} Summary */
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
-/** @typedef {{revision?: string, holders: Entry[], waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
+/** @typedef {{revision?: string, holders: Entry[], holder_count?: number, waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
 /** @typedef {Entry & {lock_key: string, age_ms: number}} Expiry */
 /** @typedef {{expiries: Expiry[], more: boolean, silent_nodes: number}} Expiries */

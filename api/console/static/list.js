@@ -97,7 +97,7 @@ function emptyView() {
  */
 function locksTable(locks) {
   const columns = [{ title: "Lock" }, { title: "Holder" }, { title: "Requested", class: "number wide" }, { title: "Waiters", class: "number" }];
-  return table("Locks", columns, locks.map(({ lock_key: name, holders, waiters, delayed_token: delayed, minimum_hold: minimum }) => {
+  return table("Locks", columns, locks.map(({ lock_key: name, holders, holder_count: total, waiters, delayed_token: delayed, minimum_hold: minimum }) => {
     const [first] = holders;
     const current = name === shown?.lock;
     return {
@@ -106,7 +106,7 @@ function locksTable(locks) {
       cells: [
         h("a", { href: locksUrl({ lock: name }), "aria-current": current }, userText(name)),
         first
-          ? client(first, holders.length > 1 && h("span", { class: "muted" }, ` +${number(holders.length - 1)}`))
+          ? client(first, total > 1 && h("span", { class: "muted" }, ` +${number(total - 1)}`))
           : badge("plain", minimum ? "Minimum hold" : delayed ? "Lock delay" : "None"),
         first?.since_epoch_ms ? `${duration(first.waited_ms)} ago` : "–",
         waiters ? badge("warn", number(waiters)) : h("span", { class: "muted zero" }, "0"),

@@ -63,7 +63,7 @@ function show(result) {
  * @param {Lock} lock
  * @returns {Child[]}
  */
-function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken, minimum_hold: minimum }) {
+function view({ holders, holder_count: total = holders.length, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken, minimum_hold: minimum }) {
   if (!holders.length && !waiters.length && !delayToken) {
     return [name.includes("\uFFFD")
       ? empty("No lock has exactly this name", "The console cannot open a lock whose name is not valid UTF-8. Use etcdctl.")
@@ -78,7 +78,7 @@ function view({ holders, waiters, unlisted = 0, delayed_ms: delayMs, delayed_tok
       `The lease of token ${delayToken} ended without a release, so the lock stays unavailable`,
       delayMs ? ` for ${duration(delayMs)}. ` : ". ",
       h("button", { type: "button", class: "danger", click: () => release({ kind: "delay", name, token: delayToken }) }, "Lift delay…")),
-    holders.length > 0 && group("holder", holders.length, holders),
+    holders.length > 0 && group("holder", total, holders),
     group("waiter", waiters.length + unlisted, waiters),
     unlisted > 0 && h("p", { class: "muted" }, "A browser cannot request the queue of a lock with this name. Use the latchkey locks command."),
   ];

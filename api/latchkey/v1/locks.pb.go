@@ -342,16 +342,18 @@ type AcquireResponse struct {
 	// grants has one element per requested lock, sorted by name. It is empty unless acquired is true.
 	Grants []*Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
 	// If acquired is false: the unavailable lock, the number of entries ahead of the caller, and the
-	// holders.
+	// oldest holders, at most ten.
 	LockKey  string   `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Position int32    `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
 	Holders  []*Place `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"`
 	// revision is the store revision that the response describes.
 	Revision int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	// These describe a lock delay or minimum hold, as in Lock.
-	DelayedMs     int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
-	DelayedToken  int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
-	MinimumHold   bool  `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
+	DelayedMs    int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
+	DelayedToken int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	MinimumHold  bool  `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
+	// holder_count is the number of all holders.
+	HolderCount   int32 `protobuf:"varint,10,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -447,6 +449,13 @@ func (x *AcquireResponse) GetMinimumHold() bool {
 		return x.MinimumHold
 	}
 	return false
+}
+
+func (x *AcquireResponse) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
 }
 
 // Deadlock is a detail of the Aborted error that ends the youngest request in a wait-for cycle.
@@ -1261,9 +1270,10 @@ func (x *ReleaseResponse) GetHolds() int32 {
 }
 
 type ValidateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LockKey       string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	FencingToken  int64                  `protobuf:"varint,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// fencing_token is the token to check. Pass 1, which no holder has, to list all holders.
+	FencingToken  int64 `protobuf:"varint,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1313,9 +1323,12 @@ func (x *ValidateRequest) GetFencingToken() int64 {
 }
 
 type ValidateResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Valid         bool                   `protobuf:"varint,1,opt,name=valid,proto3" json:"valid,omitempty"`
-	Holders       []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Valid bool                   `protobuf:"varint,1,opt,name=valid,proto3" json:"valid,omitempty"`
+	// holders has at most ten holders: that of the token, if it is valid, and the oldest others.
+	Holders []*Place `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
+	// holder_count is the number of all holders.
+	HolderCount   int32 `protobuf:"varint,3,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1362,6 +1375,13 @@ func (x *ValidateResponse) GetHolders() []*Place {
 		return x.Holders
 	}
 	return nil
+}
+
+func (x *ValidateResponse) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
 }
 
 type GetRequest struct {
@@ -1669,11 +1689,14 @@ func (x *ListResponse) GetRevision() int64 {
 type LockSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	Holders []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	Waiters int32                  `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// holders are the oldest holders, at most ten. If there are more, ListRequest.holder selects among them.
+	Holders []*Place `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
+	Waiters int32    `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
 	// These describe a lock delay or minimum hold, as in Lock.
-	DelayedToken  int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
-	MinimumHold   bool  `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
+	DelayedToken int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	MinimumHold  bool  `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
+	// holder_count is the number of all holders.
+	HolderCount   int32 `protobuf:"varint,6,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1741,6 +1764,13 @@ func (x *LockSummary) GetMinimumHold() bool {
 		return x.MinimumHold
 	}
 	return false
+}
+
+func (x *LockSummary) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
 }
 
 type ListExpiriesRequest struct {
@@ -2497,7 +2527,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x10hold_at_least_ms\x18\x0f \x01(\x03R\rholdAtLeastMs\x12#\n" +
 	"\rdefer_minimum\x18\x10 \x01(\bR\fdeferMinimum\x12\x1f\n" +
 	"\vholder_name\x18\x11 \x01(\tR\n" +
-	"holderName\"\xc1\x02\n" +
+	"holderName\"\xe4\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2508,7 +2538,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
 	"delayed_ms\x18\a \x01(\x03R\tdelayedMs\x12#\n" +
 	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\"<\n" +
+	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\x12!\n" +
+	"\fholder_count\x18\n" +
+	" \x01(\x05R\vholderCount\"<\n" +
 	"\bDeadlock\x120\n" +
 	"\x05cycle\x18\x01 \x03(\v2\x1a.latchkey.v1.WaitingClientR\x05cycle\"\xaf\x01\n" +
 	"\rWaitingClient\x12\x1b\n" +
@@ -2579,10 +2611,11 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x05holds\x18\x01 \x01(\x05R\x05holds\"Q\n" +
 	"\x0fValidateRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
-	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\"V\n" +
+	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\"y\n" +
 	"\x10ValidateResponse\x12\x14\n" +
 	"\x05valid\x18\x01 \x01(\bR\x05valid\x12,\n" +
-	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\"A\n" +
+	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12!\n" +
+	"\fholder_count\x18\x03 \x01(\x05R\vholderCount\"A\n" +
 	"\n" +
 	"GetRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x18\n" +
@@ -2607,13 +2640,14 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"\xb8\x01\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\"\xdb\x01\n" +
 	"\vLockSummary\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x18\n" +
 	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
 	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"^\n" +
+	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\x12!\n" +
+	"\fholder_count\x18\x06 \x01(\x05R\vholderCount\"^\n" +
 	"\x13ListExpiriesRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x19\n" +
 	"\block_key\x18\x02 \x01(\tR\alockKey\x12\x14\n" +

@@ -47,7 +47,7 @@ const (
 // limits for holds and waiters, and Aborted for a deadlock (described by a Deadlock detail).
 type LocksClient interface {
 	// Acquire waits up to block_time_ms for the lock. If the time runs out, the response has acquired
-	// = false and lists the holders. A caller that disconnects leaves the queue.
+	// = false and lists the oldest holders. A caller that disconnects leaves the queue.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireResponse, error)
 	// AcquireStream is Acquire with a message for each change of the queue position. The last message
 	// carries the response.
@@ -234,7 +234,7 @@ func (c *locksClient) CloseSession(ctx context.Context, in *CloseSessionRequest,
 // limits for holds and waiters, and Aborted for a deadlock (described by a Deadlock detail).
 type LocksServer interface {
 	// Acquire waits up to block_time_ms for the lock. If the time runs out, the response has acquired
-	// = false and lists the holders. A caller that disconnects leaves the queue.
+	// = false and lists the oldest holders. A caller that disconnects leaves the queue.
 	Acquire(context.Context, *AcquireRequest) (*AcquireResponse, error)
 	// AcquireStream is Acquire with a message for each change of the queue position. The last message
 	// carries the response.

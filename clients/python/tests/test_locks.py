@@ -1,3 +1,4 @@
+import contextlib
 import os
 import signal
 import subprocess
@@ -49,6 +50,16 @@ def test_early_release_and_exceptions(server, client, name):
     with pytest.raises(KeyError), client.lock(name, timeout=0):
         raise KeyError
     assert server.queue(name)["holders"] == []
+
+
+def test_refusal_counts_many_holders(client, name):
+    with contextlib.ExitStack() as stack:
+        for i in range(12):
+            stack.enter_context(client.lock(name, client_id=f"reader-{i}", shared=True))
+        with pytest.raises(latchkey.NotAcquired, match="and 2 more") as caught:
+            client.acquire(name, timeout=0, client_id="writer")
+        assert (len(caught.value.holders), caught.value.holder_count) == (10, 12)
+        assert len(client.holders(name)) == 12
 
 
 @pytest.mark.parametrize("timeout", [0, 0.3])

@@ -7,10 +7,14 @@ export class LatchkeyError extends Error {
 export class NotAcquiredError extends LatchkeyError {
   override name = "NotAcquiredError";
 
-  /** @param holders The client IDs of the holders. */
+  /**
+   * @param holders The client IDs of the oldest holders, at most ten.
+   * @param holderCount The number of all holders.
+   */
   constructor(
     message: string,
     readonly holders: readonly string[],
+    readonly holderCount: number = holders.length,
   ) {
     super(message);
   }

@@ -83,7 +83,7 @@ export type FromWorker = HoldEvent | { kind: "credentials"; client: number } | {
 
 /** An error as plain data. A structured clone would lose its class and fields. */
 export type Failure = { message: string } & (
-  | { type: "notAcquired"; holders: readonly string[] }
+  | { type: "notAcquired"; holders: readonly string[]; holderCount: number }
   | { type: "lost"; reason: LossReason }
   | { type: "denied" | "rejected"; code: string | undefined }
   | { type: "unavailable" | "other" }
@@ -91,7 +91,9 @@ export type Failure = { message: string } & (
 
 export function toFailure(error: unknown): Failure {
   const message = describe(error);
-  if (error instanceof NotAcquiredError) return { type: "notAcquired", message, holders: error.holders };
+  if (error instanceof NotAcquiredError) {
+    return { type: "notAcquired", message, holders: error.holders, holderCount: error.holderCount };
+  }
   if (error instanceof LockLostError) return { type: "lost", message, reason: error.reason };
   if (error instanceof PermissionDeniedError) return { type: "denied", message, code: error.code };
   if (error instanceof RequestError) return { type: "rejected", message, code: error.code };
@@ -101,7 +103,7 @@ export function toFailure(error: unknown): Failure {
 export function toError(failure: Failure): LatchkeyError {
   switch (failure.type) {
     case "notAcquired":
-      return new NotAcquiredError(failure.message, failure.holders);
+      return new NotAcquiredError(failure.message, failure.holders, failure.holderCount);
     case "lost":
       return new LockLostError(failure.message, failure.reason);
     case "denied":

@@ -32,6 +32,12 @@ test("a holder is named, excludes others, and releases after an error", async ()
   assert.ok(await server.isFree("named"));
 });
 
+test("a refusal counts many holders", async () => {
+  const refused = () => assert.rejects(tryLock("many"), { message: / and 9 more$/, holderCount: 12 });
+  const share = (left) => (left === 0 ? refused() : client.withLock("many", { ttlMs, shared: true }, () => share(left - 1)));
+  await share(12);
+});
+
 test("shared holders and permits", async () => {
   await client.withLock("shared", { ttlMs, shared: true }, async () => {
     assert.equal(await tryLock("shared", { shared: true }), "ran");

@@ -44,6 +44,7 @@ type Lock struct {
 type Summary struct {
 	LockKey      string       `json:"lock_key"`
 	Holders      []QueueEntry `json:"holders"`
+	HolderCount  int32        `json:"holder_count"`
 	Waiters      int32        `json:"waiters"`
 	DelayedToken int64        `json:"delayed_token,omitempty"`
 	MinimumHold  bool         `json:"minimum_hold,omitempty"`
@@ -112,7 +113,7 @@ func LockOf(l *latchkeyv1.Lock) Lock {
 func SummaryOf(l *latchkeyv1.LockSummary) Summary {
 	return Summary{
 		LockKey: l.GetLockKey(), Holders: QueueEntriesOf(l.GetHolders()), Waiters: l.GetWaiters(), DelayedToken: l.GetDelayedToken(),
-		MinimumHold: l.GetMinimumHold(),
+		HolderCount: l.GetHolderCount(), MinimumHold: l.GetMinimumHold(),
 	}
 }
 

@@ -29,12 +29,13 @@ class Error(Exception):
 class NotAcquired(Error):
     """The lock was not acquired within the timeout, so the call's own block or function has not run.
 
-    `holders` are the client IDs of its holders.
+    `holders` are the client IDs of its oldest holders, at most ten. `holder_count` counts all holders.
     """
 
-    def __init__(self, message: str, holders: Sequence[str] = ()) -> None:
+    def __init__(self, message: str, holders: Sequence[str] = (), holder_count: int = 0) -> None:
         super().__init__(message)
         self.holders = list(holders)
+        self.holder_count = max(holder_count, len(self.holders))
 
 
 class Deadlock(Error):

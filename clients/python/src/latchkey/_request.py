@@ -205,10 +205,13 @@ class LockRequest(Claim):
         if response.status == 409 and body.get("acquired") is False:
             name = body.get("lock_key", self.names[0])
             holders = [holder.get("client_id", "") for holder in body.get("holders") or []]
+            count = body.get("holder_count", len(holders))
             reason = f"its holders are {holders}"
+            if count > len(holders):
+                reason += f" and {count - len(holders)} more"
             if body.get("minimum_hold") and not holders:
                 reason = "the minimum hold of its last holder has not ended"
-            return NotAcquired(f"lock {name!r} was not acquired in time; {reason}", holders)
+            return NotAcquired(f"lock {name!r} was not acquired in time; {reason}", holders, count)
         if response.gone:
             return LockLost(f"{self.label} is not held: {response.message}")
         return response.error()
@@ -228,7 +231,7 @@ async def _try_lock(transport: Transport, body: Json, cluster: str | None) -> Re
 
 
 async def read_holders(transport: Transport, name: str) -> list[Holder]:
-    # A validation lists the holders for any token. Its name is in the body, which no proxy normalizes.
+    # A validation of the token 1 lists all holders. Its name is in the body, which no proxy normalizes.
     body = await transport.fetch(VALIDATE, {"lock_key": name, "fencing_token": 1}, Rank.INITIAL)
     return [
         Holder(

@@ -63,11 +63,12 @@ export function lockClaim(wanted: WantedLock): Claim {
 
   function notAcquired(body: Json): NotAcquiredError {
     const holders = asObjects(body.holders).map(({ client_id: id, key }) => (id === "" ? String(key) : String(id)));
+    const count = typeof body.holder_count === "number" ? body.holder_count : holders.length;
     let reason = "earlier requests are queued for it";
-    if (holders.length > 0) reason = `it is held by ${holders.slice(0, 3).join(", ")}${holders.length > 3 ? " and others" : ""}`;
+    if (holders.length > 0) reason = `it is held by ${holders.slice(0, 3).join(", ")}${count > 3 ? ` and ${count - 3} more` : ""}`;
     else if (body.minimum_hold) reason = "the minimum hold of its last holder has not ended";
     else if (body.delayed_ms) reason = "the lock delay of its last holder has not ended";
-    return new NotAcquiredError(`${label} was not acquired within ${waitMs} ms: ${reason}`, holders);
+    return new NotAcquiredError(`${label} was not acquired within ${waitMs} ms: ${reason}`, holders, count);
   }
 
   return { name, label, ttlMs: Math.ceil(ttlMs), deadline, holdAtLeastMs, confirms: true, acquire };
