@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // deleteMany puts n keys under p/, and returns the revision that deletes all of them.
@@ -158,4 +160,36 @@ func TestCompactionDuringALargeRevisionIsReported(t *testing.T) {
 	g.Pace(pacer, nil)
 	g.Add(1, WatchOptions{Key: []byte("w/"), End: []byte("w0"), Start: rev})
 	equal(t, "the batches", drainPaced(t, g, pacer), fmt.Sprintf("1: compacted %d header 0\n", last))
+}
+
+// The watchers of a stream read in turn, so one can wait for long before its read begins.
+func TestLargeRevisionReleasesTheHistoryPinsOfItsWatchers(t *testing.T) {
+	e := memEnv(t)
+	for i := range 60 {
+		e.put(fmt.Sprint("p/", i), strings.Repeat("v", 100<<10))
+	}
+	g := e.s.NewGroup()
+	defer g.Close()
+	watchers := []struct {
+		options WatchOptions
+		keeps   bool
+	}{
+		{WatchOptions{Key: []byte("p/"), End: []byte("p0"), PrevKV: true}, false},
+		{WatchOptions{Key: []byte("p/"), End: []byte("p0")}, true},
+		{WatchOptions{Key: []byte("p/1"), End: []byte("p/2"), PrevKV: true}, true},
+		{WatchOptions{Key: []byte("p/1"), PrevKV: true}, true},
+	}
+	for id, w := range watchers {
+		g.Add(int64(id), w.options)
+	}
+	e.apply(func(w *Writer) { w.LockKeys("t", 0, nil, keys.NewSet(keys.FromRange([]byte("p/"), []byte("p0")))) })
+	all := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("p/"), RangeEnd: []byte("p0")}}
+	e.apply(func(w *Writer) {
+		mustSucceed(t, w.Insert("t", w.Rev()+1, []OrderedOp{{Op: &pb.RequestOp{Request: all}}}))
+	})
+	for id, w := range watchers {
+		if keeps := g.watchers[int64(id)].pin != nil; keeps != w.keeps {
+			t.Errorf("watcher %d keeps its pin: %v, want %v", id, keeps, w.keeps)
+		}
+	}
 }

@@ -136,6 +136,7 @@ func (h *hub) publish(w *Writer, st *state) {
 		clear(h.overflowed)
 		h.overflowed = h.overflowed[:0]
 	}
+	h.unpinOverflowedLocked(w)
 	if st.epoch != old.epoch {
 		h.expirePinsLocked()
 	}

@@ -22,7 +22,7 @@ func (h *hub) unsyncLocked(set keys.Set, st *state) {
 
 // historyPin protects a watcher's unread history from CompactPhysically. A synced watcher gets a pin when a key lock forces it to
 // read history, so that a compaction cannot remove events that it would have received live. The pin is released when the
-// watcher catches up, when it reads a very large revision, or when it lags through two compactions, which indicates a slow client.
+// watcher catches up, when its events would have overflowed its queue, or when it lags through two compactions, which indicates a slow client.
 type historyPin struct {
 	// epoch is the pinned epoch, compact its compaction revision, and base the revision of its newest compacted change.
 	epoch         *epoch
@@ -65,6 +65,51 @@ func (h *hub) expirePinsLocked() {
 			}
 		}
 	}
+}
+
+// markBytes is the size of the events for which one of a batch's keys stands, in an estimate of a watcher's share of that batch.
+const markBytes = maxPacedBytes / 4
+
+// unpinOverflowedLocked releases the history pins of watchers whose events in w's batch exceed a queue. They would not have received those
+// live either. Watchers read such a batch in turn, so their pins would delay physical compaction for long. h.mu must be held.
+func (h *hub) unpinOverflowedLocked(w *Writer) {
+	withPrev := w.marks(true)
+	if len(withPrev)*markBytes <= maxPacedBytes {
+		return
+	}
+	plain := w.marks(false)
+	for g := range h.groups {
+		for _, pinned := range g.watchers {
+			if pinned.pin != nil && pinned.share(plain, withPrev) > maxPacedBytes {
+				pinned.unpinHistoryLocked()
+			}
+		}
+	}
+}
+
+// marks returns one changed key for each markBytes of the batch's events, with or without their previous versions.
+func (w *Writer) marks(prev bool) (marks [][]byte) {
+	bytes := 0
+	for i := range w.pending.changes {
+		e := liveEvent{c: &w.pending.changes[i]}
+		for bytes += e.bytes(prev); bytes >= markBytes; bytes -= markBytes {
+			marks = append(marks, e.c.it.key())
+		}
+	}
+	return marks
+}
+
+// share estimates the bytes of the watcher's events in a batch, from the batch's marks without and with previous versions.
+func (w *watcher) share(marks, withPrev [][]byte) (bytes int) {
+	if w.opts.PrevKV {
+		marks = withPrev
+	}
+	for _, key := range marks {
+		if w.span.Contains(key) {
+			bytes += markBytes
+		}
+	}
+	return bytes
 }
 
 // watching returns the synced watchers of keys in set, possibly with duplicates. h.mu must be held.
