@@ -114,7 +114,7 @@ func TestWhoCalls(t *testing.T) {
 func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 	n := newNode(t)
 	unsigned := auth.Identity{User: "u", Known: true}
-	signed := auth.Identity{User: "u", Known: true, Signed: true}
+	signed := auth.Identity{User: "u", Revision: 1, Known: true, Signed: true}
 	for _, tc := range []struct {
 		name  string
 		id    auth.Identity

@@ -75,6 +75,12 @@ func (c *change) putUser(u *User) {
 	c.effect.Users = append(c.effect.Users, u.Name)
 }
 
+// putNewPassword is putUser for a user that is new or whose password was set.
+func (c *change) putNewPassword(u *User) {
+	c.putUser(u)
+	c.next.passwordSince[u.Name] = c.next.Revision
+}
+
 // putRole replaces a role and recomputes the permissions of the users that have it.
 func (c *change) putRole(role *Role) {
 	c.next.Roles[role.Name] = role
@@ -153,7 +159,7 @@ func (c *change) userAdd(r *pb.AuthUserAddRequest) error {
 		return err
 	}
 	c.begin()
-	c.putUser(u)
+	c.putNewPassword(u)
 	return nil
 }
 
@@ -181,6 +187,7 @@ func (c *change) userDelete(name string) error {
 	next := c.begin()
 	delete(next.Users, name)
 	delete(next.grants, name)
+	delete(next.passwordSince, name)
 	c.effect.Users = append(c.effect.Users, name)
 	c.effect.Ended = name
 	return nil
@@ -196,7 +203,7 @@ func (c *change) userChangePassword(r *pb.AuthUserChangePasswordRequest) error {
 		return err
 	}
 	c.begin()
-	c.putUser(&u)
+	c.putNewPassword(&u)
 	c.effect.Ended = u.Name
 	return nil
 }

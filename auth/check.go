@@ -7,8 +7,18 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
-// The checks below return nil while auth is disabled. Ranges are checked as the client wrote them,
+// The checks below pass while auth is disabled. Ranges are checked as the client wrote them,
 // so the checks must interpret a range end in the same way as the store.
+
+// Revoked reports whether the sender's JWT may predate the deletion of its user or a change of the user's password.
+// Replicas can disagree on an outdated JWT, so no command may call Revoked when it is applied.
+func (s *State) Revoked(id Identity) bool {
+	if !s.Enabled || !id.Signed || id.Revision >= s.Revision {
+		return false
+	}
+	since, exists := s.passwordSince[id.User]
+	return !exists || id.Revision < since
+}
 
 // Admin reports whether the sender may do what is reserved to the root role.
 func (s *State) Admin(id Identity) error {

@@ -161,3 +161,20 @@ func TestIdentityOfContext(t *testing.T) {
 		t.Errorf("%+v, want %+v", id, want)
 	}
 }
+
+// A loaded state does not know when a password was set, so it rejects every JWT from before the load.
+func TestRevokedAfterALoad(t *testing.T) {
+	s := New()
+	s.Settings = Settings{Enabled: true, Revision: 5}
+	s.Users[Root] = &User{Name: Root, Roles: []string{Root}}
+	s.Index()
+	s, _, err := s.Apply(&pb.InternalRaftRequest{Header: &pb.RequestHeader{Username: Root}, AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for revision, want := range map[uint64]bool{4: true, 5: false, 6: false} {
+		if got := s.Revoked(Identity{User: Root, Revision: revision, Known: true, Signed: true}); got != want {
+			t.Errorf("a JWT of revision %d is revoked: %t, want %t", revision, got, want)
+		}
+	}
+}

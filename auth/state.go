@@ -68,6 +68,10 @@ type State struct {
 	// grants has each user's permissions, merged from the user's roles. Invariant: it has an entry
 	// for each user.
 	grants map[string]*grants
+	// passwordSince has, for each user, a revision since which the user has existed with its current password.
+	// It is not stored, so a state that was loaded knows only its own revision.
+	// Invariant: it has an entry for each user. Apply's results never depend on it, because replicas differ in it.
+	passwordSince map[string]uint64
 }
 
 // New returns the state without users and roles.
@@ -75,6 +79,7 @@ func New() *State {
 	return &State{
 		Settings: Settings{Revision: 1},
 		Users:    make(map[string]*User), Roles: make(map[string]*Role), grants: make(map[string]*grants),
+		passwordSince: make(map[string]uint64),
 	}
 }
 
@@ -84,10 +89,11 @@ func (s *State) Same(other *State) bool {
 	return s.Revision == other.Revision && s.Epoch == other.Epoch
 }
 
-// Index computes the users' permissions. Call it after all records have been loaded.
+// Index computes the parts of the state that are not stored. Call it after all records have been loaded.
 func (s *State) Index() {
 	for name := range s.Users {
 		s.regrant(name)
+		s.passwordSince[name] = s.Revision
 	}
 }
 
@@ -101,6 +107,7 @@ func (s *State) clone() *State {
 	return &State{
 		Settings: s.Settings,
 		Users:    maps.Clone(s.Users), Roles: maps.Clone(s.Roles), grants: maps.Clone(s.grants),
+		passwordSince: maps.Clone(s.passwordSince),
 	}
 }
 

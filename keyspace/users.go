@@ -23,6 +23,12 @@ func (g *Gate) ChangeUsers(ctx context.Context, r *pb.InternalRaftRequest) error
 		if err := g.rules.EntrySize(id, r); err != nil {
 			return none, err
 		}
+		// The system shard learns only the user's name, so this node must know whether the token was revoked.
+		if id.Known {
+			if _, _, err := g.identifyNewest(ctx); err != nil {
+				return none, err
+			}
+		}
 		r.Header = &pb.RequestHeader{Username: id.User, AuthRevision: id.Revision}
 		began := time.Now()
 		err := g.users.ChangeUsers(ctx, r)
@@ -37,11 +43,10 @@ func ReadUsers[Response any](
 	ctx context.Context, g *Gate, r *pb.InternalRaftRequest, respond func(*auth.State, auth.Identity) (Response, error),
 ) (Response, error) {
 	return checked(ctx, g, needNothing, func(ctx context.Context) (none Response, err error) {
-		id := auth.From(ctx)
-		if err := g.rules.EntrySize(id, r); err != nil {
+		if err := g.rules.EntrySize(auth.From(ctx), r); err != nil {
 			return none, err
 		}
-		users, err := g.users.ConfirmUsers(ctx)
+		users, id, err := g.identifyNewest(ctx)
 		if err != nil {
 			return none, err
 		}

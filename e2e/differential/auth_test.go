@@ -75,7 +75,7 @@ func runAuthDifferential(t *testing.T, layouts func() *layout) {
 // compareAuth runs the comparison on two servers that issue the named kind of tokens.
 func compareAuth(t *testing.T, reference, other *server, seed uint64, tokens string, ops uint64) {
 	t.Helper()
-	d := &authDiffer{differ: newDiffer(t, reference, other, seed), passwords: make(map[string]string)}
+	d := &authDiffer{differ: newDiffer(t, reference, other, seed), passwords: make(map[string]string), signed: tokens == "jwt"}
 	d.replay = replayOf(t, other, seed, 2*ops)
 	t.Logf("seed %d, %d operations; to run it again: %s", seed, ops, d.replay)
 	d.run(int(ops))
@@ -89,6 +89,8 @@ func compareAuth(t *testing.T, reference, other *server, seed uint64, tokens str
 type authDiffer struct {
 	*differ
 
+	// signed is set if the servers issue JWTs.
+	signed bool
 	// logins are the last tokens that were issued.
 	logins []login
 	// passwords are the users' last passwords, as far as they are known.
@@ -429,7 +431,17 @@ func (d *authDiffer) userAdd(r *pb.AuthUserAddRequest) {
 }
 
 func (d *authDiffer) opUserDelete() {
-	ask(d, "UserDelete", &pb.AuthUserDeleteRequest{Name: d.user()}, nil, pb.AuthClient.UserDelete)
+	r := &pb.AuthUserDeleteRequest{Name: d.user()}
+	if a := ask(d, "UserDelete", r, nil, pb.AuthClient.UserDelete); a.err == nil {
+		d.dropJWTs(r.Name)
+	}
+}
+
+// dropJWTs stops using the JWTs of a user that was deleted or has a new password. Only etcd still accepts them for some calls.
+func (d *authDiffer) dropJWTs(user string) {
+	if d.signed {
+		d.logins = slices.DeleteFunc(d.logins, func(l login) bool { return l.user == user })
+	}
 }
 
 func (d *authDiffer) opChangePassword() {
@@ -442,6 +454,7 @@ func (d *authDiffer) opChangePassword() {
 	}
 	if a := ask(d, "UserChangePassword", r, nil, pb.AuthClient.UserChangePassword); a.err == nil {
 		d.passwords[r.Name] = r.Password
+		d.dropJWTs(r.Name)
 	}
 }
 
