@@ -25,6 +25,8 @@ type access struct {
 	hosts []string
 	// origins lists the allowed origins. An empty list allows only same-origin API requests.
 	origins []string
+	// browsers restricts the hosts of browsers, unless their page's origin is allowed.
+	browsers BrowserNames
 	// gate is nil unless the common names of client certificates identify users.
 	gate *keyspace.Gate
 	next http.Handler
@@ -65,7 +67,11 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusOK)
 		return
 	}
-	a.next.ServeHTTP(w, r)
+	if listed { // the page may use the node at any name
+		a.next.ServeHTTP(w, r)
+		return
+	}
+	a.browsers.guard(a.next).ServeHTTP(w, r)
 }
 
 // sameOrigin reports whether origin names the request's host. It ignores the scheme and a default port, because a proxy

@@ -32,3 +32,24 @@ func TestDebugPagesShowNoSecret(t *testing.T) {
 	}
 	wantHTTP(t, r, "/debug/pprof/cmdline", http.StatusOK, strings.Join(want, "\x00"))
 }
+
+func TestDebugPagesShowSplitKeysOnlyToRoot(t *testing.T) {
+	args := os.Args
+	t.Cleanup(func() { os.Args = args })
+	os.Args = []string{"latchkey", "--initial-splits", "acme/", "-initial-splits=acme/", "--name", "n1"}
+	r := start(t, func(c *setup) { c.EnablePprof = true })
+	want := func(named bool, header ...string) {
+		t.Helper()
+		for _, path := range []string{"/debug/vars", "/debug/pprof/cmdline"} {
+			_, body := statusAt(t, r, HTTPTraffic, "http://localhost"+path, header...)
+			if strings.Contains(body, "acme/") != named || !strings.Contains(body, "n1") {
+				t.Errorf("%s with %q: %.200q", path, header, body)
+			}
+		}
+	}
+	want(true)
+	r.enableUsers(t)
+	want(false)
+	want(false, "Authorization", r.token(t, "u"))
+	want(true, "Authorization", r.token(t, "root"))
+}

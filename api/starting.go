@@ -15,7 +15,7 @@ import (
 )
 
 // Starting returns the MetricsTraffic handler for a node that has no Server yet. It reports alive but not ready.
-func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, error) {
+func Starting(metrics prometheus.Gatherer, browsers BrowserNames, log *slog.Logger) (http.Handler, error) {
 	// The checks use a throwaway registry, because the Server registers the same metrics later.
 	checks, err := newHealthChecks(startingNode{}, &Config{Metrics: prometheus.NewRegistry(), RequestTimeout: DefaultRequestTimeout, Log: log})
 	if err != nil {
@@ -23,7 +23,7 @@ func Starting(metrics prometheus.Gatherer, log *slog.Logger) (http.Handler, erro
 	}
 	routes := routeTable{"/metrics": promhttp.HandlerFor(metrics, promhttp.HandlerOpts{})}
 	checks.install(routes)
-	return routes.mux(), nil
+	return browsers.guard(routes.mux()), nil
 }
 
 // Handler returns the HTTP handler for t, for use in the caller's own http.Server. Stop waits for its requests.

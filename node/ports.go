@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/node/ports"
 )
 
@@ -39,9 +40,12 @@ func (n *Node) openPeerTLS(o *Options) (ports.PeerTLS, error) {
 }
 
 // openProbes starts serving metrics and health, unless they are served already.
-func (n *Node) openProbes(*Options) (err error) {
+func (n *Node) openProbes(o *Options) (err error) {
 	if n.probes == nil {
-		n.probes, err = ports.ServeProbes(ports.ProbesConfig{Listeners: n.listeners, TLS: n.tls, Metrics: n.metrics.Registry, Fail: n.fail, Log: n.log})
+		n.probes, err = ports.ServeProbes(ports.ProbesConfig{
+			Listeners: n.listeners, TLS: n.tls, Metrics: n.metrics.Registry, Fail: n.fail, Log: n.log,
+			Browsers: api.NewBrowserNames(o.Config.AdvertiseClientURLs, o.Config.HostWhitelist, o.Config.CORS),
+		})
 	}
 	return err
 }

@@ -32,6 +32,8 @@ type ProbesConfig struct {
 	// TLS is for the secure listeners.
 	TLS     *tls.Config
 	Metrics *prometheus.Registry
+	// Browsers are the names at which browsers are served until Become.
+	Browsers api.BrowserNames
 	// Fail is called if a listener fails.
 	Fail func(error)
 	Log  *slog.Logger
@@ -39,7 +41,7 @@ type ProbesConfig struct {
 
 // ServeProbes starts serving. The caller must call Close.
 func ServeProbes(c ProbesConfig) (*Probes, error) {
-	starting, err := api.Starting(c.Metrics, c.Log)
+	starting, err := api.Starting(c.Metrics, c.Browsers, c.Log)
 	if err != nil {
 		return nil, err
 	}
