@@ -59,8 +59,15 @@ func (r running) checkLoad(ctx context.Context, s settings, shards int) error {
 	if s.tracing {
 		checks = append(checks, func(m series) error { return checkTracing(m, float64(r.traces.acquires.Load())) })
 	}
+	var token string
+	if r.rootToken != nil { // only root sees the quota's metrics
+		var err error
+		if token, err = r.rootToken(ctx); err != nil {
+			return fmt.Errorf("log in as root: %w", err)
+		}
+	}
 	for deadline := time.Now().Add(reportTimeout); len(checks) > 0; {
-		m, err := r.scrape(ctx)
+		m, err := r.scrape(ctx, token)
 		if err != nil {
 			return err
 		}

@@ -21,6 +21,8 @@ type running struct {
 	// lockAPI says that they serve the lock API, and flags are what bench needs to connect.
 	lockAPI bool
 	flags   []string
+	// rootToken logs in as root. It is nil without auth.
+	rootToken func(context.Context) (string, error)
 	// traces is nil without tracing.
 	traces *collector
 }

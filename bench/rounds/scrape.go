@@ -36,14 +36,14 @@ func (s series) by(name, label, filter string) map[string]float64 {
 	return sums
 }
 
-// scrape returns the metrics of the Latchkey nodes that this command has started.
-func (r running) scrape(ctx context.Context) (series, error) {
+// scrape returns the metrics of the Latchkey nodes that this command has started. The auth token may be empty.
+func (r running) scrape(ctx context.Context, token string) (series, error) {
 	s := make(series)
 	for _, n := range r.nodes {
 		if n.url == "" || !r.lockAPI {
 			continue
 		}
-		page, err := rig.Get(ctx, n.url+"/metrics")
+		page, err := rig.GetAs(ctx, n.url+"/metrics", token)
 		if err != nil {
 			return nil, err
 		}

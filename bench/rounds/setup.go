@@ -94,7 +94,22 @@ func setUp(ctx context.Context, c *faults.Cluster, s settings) (r running, err e
 	if err := enableAuth(ctx, admin, password); err != nil {
 		return r, err
 	}
+	r.rootToken = func(ctx context.Context) (string, error) { return logInAsRoot(ctx, c, password) }
 	return r, checkUser(ctx, c, password)
+}
+
+// logInAsRoot returns a new auth token of root.
+func logInAsRoot(ctx context.Context, c *faults.Cluster, password string) (string, error) {
+	anonymous, err := dial(ctx, c, "", "")
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = anonymous.Close() }()
+	login, err := anonymous.Authenticate(ctx, "root", password)
+	if err != nil {
+		return "", err
+	}
+	return login.Token, nil
 }
 
 func enableAuth(ctx context.Context, admin *clientv3.Client, password string) error {

@@ -40,7 +40,7 @@ func (r running) used(ctx context.Context) (u usage, err error) {
 		}
 		u.syncs = append(u.syncs, synced)
 	}
-	u.metrics, err = r.scrape(ctx)
+	u.metrics, err = r.scrape(ctx, "")
 	return u, err
 }
 
