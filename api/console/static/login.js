@@ -55,7 +55,7 @@ export function askForLogin(hint, done) {
  */
 async function logIn(user, secret) {
   try {
-    setLogin({ name: user, token: (await authenticate(user, secret)).token });
+    setLogin(user, (await authenticate(user, secret)).token);
     return "";
   } catch (thrown) {
     const { kind, message } = ApiError.from(thrown);

@@ -15,7 +15,7 @@ import { plots } from "./plots.js";
 import { hurry, Poller, setPaused } from "./poll.js";
 import { closeRelease } from "./release.js";
 import { claimRoute, currentRoute, locksUrl, resetRoute } from "./route.js";
-import { currentLogin, sessionEvents, setLogin } from "./session.js";
+import { currentLogin, endSession, forgetLogin, sessionEvents } from "./session.js";
 import { showShards } from "./shards.js";
 import { resetUsage, showUsage } from "./usage.js";
 
@@ -105,7 +105,7 @@ function enter() {
 
 /** @param {string} hint */
 function leave(hint) {
-  setLogin(undefined);
+  forgetLogin();
   for (const poller of pollers) poller.stop();
   show(undefined);
   pause(false);
@@ -115,6 +115,11 @@ function leave(hint) {
     enter();
     if (shown) focusPage(shown);
   });
+}
+
+function showLoggedOut() {
+  resetRoute();
+  leave("You have logged out.");
 }
 
 /** @param {boolean} value */
@@ -132,9 +137,10 @@ function closeLock() {
 sessionEvents.addEventListener("rejected", () => {
   if (shown) leave(currentLogin() ? "Your login has expired. Log in again to continue." : "This cluster requires a user and a password.");
 });
+sessionEvents.addEventListener("ended", showLoggedOut);
 logoutButton.addEventListener("click", () => {
-  resetRoute();
-  leave("You have logged out.");
+  endSession();
+  showLoggedOut();
 });
 pauseButton.addEventListener("click", () => pause(!paused));
 byId("lock-close", HTMLButtonElement).addEventListener("click", closeLock);

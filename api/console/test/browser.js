@@ -11,8 +11,22 @@ import { longWaitMs } from "./server.js";
 const executablePath = process.env.CHROMIUM ?? process.env.PATH.split(delimiter).map((dir) => join(dir, "chromium")).find(existsSync);
 assert.ok(executablePath, "chromium is not on PATH; install it or set CHROMIUM");
 
-const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"], timeout: longWaitMs });
+// Users have the back/forward cache on, whereas Playwright turns it off. The name other.test leads to the test's node.
+const browser = await chromium.launch({
+  executablePath,
+  args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP other.test 127.0.0.1"],
+  ignoreDefaultArgs: ["--disable-back-forward-cache"],
+  timeout: longWaitMs,
+});
 after(() => browser.close());
+
+/** Returns a browser profile, whose tabs share their storage. */
+export async function newProfile(t) {
+  const context = await browser.newContext();
+  context.setDefaultTimeout(longWaitMs);
+  t.after(() => context.close());
+  return context;
+}
 
 /**
  * Opens the console. The test fails if the page throws, opens an alert, violates its policy or
