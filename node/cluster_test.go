@@ -262,6 +262,7 @@ func TestSerializableReadsAfterPowerCut(t *testing.T) {
 	m := c.machines[2]
 	m.state = vfs.NewCrashableMem()
 	c.start(c.machines...)
+	<-m.node.keyring.Closed() // a power cut would not undo the replacement of the public secret
 	read := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 	state := m.state.CrashClone(vfs.CrashCloneCfg{})
 	var writers sync.WaitGroup

@@ -78,7 +78,7 @@ func TestPublicTokenGivesNoAccess(t *testing.T) {
 			lost := c.machines[2]
 			c.stop(lost)
 			lost.wipe()
-			if err := lost.launch(nil); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "has lost its data") {
+			if err := lost.launch(nil); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "another data directory") {
 				t.Errorf("a node with an empty directory: %v", err)
 			}
 		})
