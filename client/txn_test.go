@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/e2e/harness"
 	"github.com/latchkey-db/latchkey/internal/format/clusterid"
 )
 
@@ -55,7 +56,8 @@ func TestIdempotentTxnErrors(t *testing.T) {
 func TestIdempotentTxnOutlastsAConflict(t *testing.T) {
 	t.Parallel()
 	own, other := startCluster(t, 1), startCluster(t, 1)
-	etcd := dial(t, clientv3.Config{}, own...)
+	second := harness.NewLink(t, own[0].addr) // a client surveys only if it has several endpoints
+	etcd := dial(t, clientv3.Config{Endpoints: []string{second.Addr}}, own...)
 	c := New(etcd.Client)
 	defer func() { check(t, c.Close(t.Context())) }()
 	renew := func() {

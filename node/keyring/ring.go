@@ -96,7 +96,10 @@ func New(c Config) *Ring {
 		r.unstored.Store(true)
 	}
 	r.state.Store(s)
-	r.report(errStarting)
+	r.obstacle.Store(new(errStarting))
+	if r.changingToken() {
+		c.Report(errStarting)
+	}
 	if exposed := r.publicPeer(s.Current) || s.Closing && r.publicJoin(s.Current); !exposed {
 		r.markClosed()
 	}
