@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
@@ -32,8 +33,12 @@ func (n *Node) exposure() error {
 
 // checkExposure returns the exposure of a node whose clients must authenticate.
 func (n *Node) checkExposure(ctx context.Context, c *config.Config) error {
-	exposure := n.exposure()
-	if exposure == nil || c.ClientTLS.ClientCertAuth || c.ClientTLS.TrustedCAFile != "" {
+	obstacle := n.exposure()
+	if obstacle == nil {
+		return nil
+	}
+	exposure := fmt.Errorf("the cluster token is public, so anyone who reaches a peer port can bypass authentication: %w", obstacle)
+	if c.ClientTLS.ClientCertAuth || c.ClientTLS.TrustedCAFile != "" {
 		return exposure
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.electionTimeout)

@@ -117,8 +117,8 @@ func TestRestoredClusterReplacesItsPublicSecret(t *testing.T) {
 		check(t, Restore(cfg, m.state, copyOf(file.Bytes()), datadir.Restore{}))
 	}
 	c.start(c.machines[:2]...)
-	c.finds(false, "bypass authentication, because the cluster token is public: n2 does not respond")
-	if !c.machines[0].log.contains("public_token") && !c.machines[1].log.contains("public_token") {
+	c.finds(false, "is open to strangers: the cluster token is public", "n2 does not respond")
+	if !c.machines[0].log.contains("bypass authentication") && !c.machines[1].log.contains("bypass authentication") {
 		t.Error("no node has logged its exposure")
 	}
 	c.start(c.machines[2])

@@ -53,6 +53,8 @@ type Config struct {
 	Backups func(context.Context) (Backups, error)
 	// AllowEmpty and AutoRestore are --allow-empty-cluster and --auto-restore.
 	AllowEmpty, AutoRestore bool
+	// PublicToken says that the node's token is public, so that its peers may have a random secret.
+	PublicToken bool
 }
 
 // Checker decides whether a node may create a cluster. Its methods may be called from any goroutine, but
@@ -72,11 +74,12 @@ type Checker struct {
 	held   atomic.Bool
 	// checksAddresses mirrors datadir.Identity.ChecksAddresses for concurrent handshakes.
 	checksAddresses atomic.Bool
-	// listen, backups, allowEmpty and autoRestore are Config's.
+	// listen, backups, allowEmpty, autoRestore and publicToken are Config's.
 	backups     func(context.Context) (Backups, error)
 	listen      time.Duration
 	allowEmpty  bool
 	autoRestore bool
+	publicToken bool
 	evidence    evidence
 }
 
@@ -88,7 +91,7 @@ func New(c Config) *Checker {
 		mesh:  peer.Config{Keys: m.Keys, Node: m.Node, DataDirID: m.DataDirID, TLS: m.TLS, Timeout: m.Timeout, Log: m.Log, Redirect: m.Redirect},
 		peers: slices.DeleteFunc(slices.Concat(c.Initial, c.Others), func(p datadir.Member) bool { return p.ID == m.Node }),
 	}
-	g.listen, g.backups, g.allowEmpty, g.autoRestore = c.Listen, c.Backups, c.AllowEmpty, c.AutoRestore
+	g.listen, g.backups, g.allowEmpty, g.autoRestore, g.publicToken = c.Listen, c.Backups, c.AllowEmpty, c.AutoRestore, c.PublicToken
 	e := &g.evidence
 	e.known, e.listenUntil = c.Dir.Predecessor(), time.Now().Add(c.Listen)
 	e.open, e.calledBefore = !id.Whole && !id.Joining && !g.restored, e.known.Called

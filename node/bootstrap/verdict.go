@@ -146,9 +146,8 @@ func (g *Checker) verdictOf(ctx context.Context, m datadir.Member) verdict {
 		v.objection = g.objection(m, foreign+sameList)
 	case refused.Proved:
 		v.objection = g.objection(m, foreign)
-	case found.OtherCluster && !g.restored: // the token is the same, but the secret is random or restored
-		v.objection = g.objection(m, foreign+"if this node was its member with another data directory, put that directory back, or else remove the member; "+
-			"if that cluster was restored, restore this node from the same backup with the same flags; otherwise, ")
+	case found.OtherCluster && !g.restored && g.publicToken: // the peer has replaced the public secret
+		v.objection = g.objection(m, foreign+"if this node was its member with another data directory, put that directory back, or else remove the member; ")
 	case found.OtherCluster || !g.restored: // the token is the same, but the secret is not
 		v.objection = g.objection(m, foreign+"after a restore, stop all old nodes and restore every node from the same backup with the same flags; "+
 			"if that peer is new too, check that the tokens do not differ in a trailing newline; otherwise, ")

@@ -40,7 +40,7 @@ func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
 	})
 	check := bootstrap.Config{
 		Dir: s.dir, Mesh: mesh, JoinSecrets: secrets, Initial: s.member.Roster.First(), Others: others,
-		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore,
+		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore, PublicToken: config.PublicToken(c.ClusterToken),
 	}
 	if c.Backup.To != nil {
 		check.Backups = s.findBackups
