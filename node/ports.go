@@ -2,10 +2,14 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"slices"
+	"time"
 
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/node/ports"
+	"github.com/latchkey-db/latchkey/node/precondition"
+	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
 // ErrListen is returned if a port cannot be opened, usually because another process has it.
@@ -22,6 +26,7 @@ func (n *Node) openTLS(o *Options) error {
 	}
 	n.tls = secure.Serving
 	n.life.Go(secure.Watch)
+	n.watchReloads(vitals.ClientTLS, secure.ReloadError)
 	n.metrics.ClientExpiry.Follow(secure.Expires)
 	return nil
 }
@@ -34,9 +39,23 @@ func (n *Node) openPeerTLS(o *Options) (ports.PeerTLS, error) {
 	}
 	n.life.Go(secure.Watch)
 	if secure.Expires != nil {
+		n.watchReloads(vitals.PeerTLS, secure.ReloadError)
 		n.metrics.PeerExpiry.Follow(secure.Expires)
 	}
 	return secure, nil
+}
+
+// reloadInterval is the time between two tests of a port's TLS files.
+const reloadInterval = 2 * time.Second
+
+// watchReloads fails the cluster check while a port's TLS files are unusable. A revocation would then have no effect,
+// and the node could not restart.
+func (n *Node) watchReloads(port vitals.Precondition, reloadError func() error) {
+	n.life.Go(func(ctx context.Context) {
+		n.preconditions.Watch(ctx, n.log, reloadInterval, func(context.Context) precondition.Results {
+			return precondition.Results{port: reloadError()}
+		})
+	})
 }
 
 // openProbes starts serving metrics and health, unless they are served already.

@@ -41,6 +41,18 @@ func TestRevocationClosesAClientsConnection(t *testing.T) {
 	check(t, err)
 }
 
+func TestCheckFailsWhileARevocationListIsUnusable(t *testing.T) {
+	t.Parallel()
+	list := filepath.Join(t.TempDir(), "crl")
+	testcert.NewAuthority(t, "ca").Revoke(list)
+	g := startGuarded(t, "--client-crl-file", list)
+	c := &cluster{t: t, machines: []*machine{{node: g.node}}}
+	testcert.Write(t, list, []byte("not a list"))
+	c.finds(false, "ignores a changed TLS file for clients")
+	g.CA.Revoke(list)
+	c.finds(true)
+}
+
 // The revoked node has no list itself, so the others must close both the accepted and the dialed connections.
 func TestRevocationClosesAPeersConnections(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package ports
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -84,6 +85,14 @@ func (c *certificates) newest() (l loaded, err error) {
 	}
 	l.revoked, err = c.revoked.usable()
 	return l, err
+}
+
+// reloadError returns an error if a file has changed, and the node still uses its previous version.
+func (c *certificates) reloadError() error {
+	_, own := c.own.get()
+	_, trusted := c.trusted.get()
+	_, revoked := c.revoked.get()
+	return cmp.Or(revoked, trusted, own)
 }
 
 // expires returns the first expiry among the current files. serving must have succeeded.

@@ -36,6 +36,9 @@ func LoadClientTLS(c *config.Config, log *slog.Logger) (*ClientTLS, error) {
 // Expires returns the first expiry among the current certificates and authorities.
 func (t *ClientTLS) Expires() time.Time { return t.certs.expires() }
 
+// ReloadError returns an error while a changed file is unusable.
+func (t *ClientTLS) ReloadError() error { return t.certs.reloadError() }
+
 // Watch closes the connections that a changed CA file or revocation list no longer admits, until ctx ends.
 func (t *ClientTLS) Watch(ctx context.Context) { t.certs.watch(ctx) }
 

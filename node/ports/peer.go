@@ -56,6 +56,9 @@ func (t PeerTLS) Dialing(raw net.Conn, host string) (*tls.Conn, error) {
 	return tls.Client(conn, cfg), nil
 }
 
+// ReloadError is as for ClientTLS.
+func (t PeerTLS) ReloadError() error { return t.certs.reloadError() }
+
 // Watch is as for ClientTLS. It covers the accepted and the dialed connections.
 func (t PeerTLS) Watch(ctx context.Context) { t.certs.watch(ctx) }
 

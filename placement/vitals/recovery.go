@@ -8,6 +8,8 @@ const (
 	Token        Precondition = "token"
 	TokenChange  Precondition = "token_change"
 	PublicToken  Precondition = "public_token"
+	ClientTLS    Precondition = "client_tls"
+	PeerTLS      Precondition = "peer_tls"
 	PeerList     Precondition = "peer_list"
 	Admission    Precondition = "admission"
 	Repair       Precondition = "repair"
@@ -18,7 +20,7 @@ const (
 )
 
 // Preconditions lists them all. It is read-only.
-var Preconditions = []Precondition{Token, TokenChange, PublicToken, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
+var Preconditions = []Precondition{Token, TokenChange, PublicToken, ClientTLS, PeerTLS, PeerList, Admission, Repair, Destination, RecentBackup, Selection, Clock}
 
 // The labels of RecoverySetting.
 const (

@@ -17,6 +17,8 @@ var unmet = map[vitals.Precondition]struct {
 	vitals.Token:        {true, "would be unable to rejoin if it lost its data", "add --change-cluster-token on each member to switch to a new token, or restart this node with the cluster's token; its log says if the cluster has the public default"},
 	vitals.TokenChange:  {true, "has not finished changing the cluster token", "restart each member with the same new token and --change-cluster-token, and remove lost members; until then the old token may be valid"},
 	vitals.PublicToken:  {true, "is open to strangers", "start, upgrade or remove that member; the members then agree on a random secret"},
+	vitals.ClientTLS:    {true, "ignores a changed TLS file for clients, and could not restart with it", "fix the file"},
+	vitals.PeerTLS:      {true, "ignores a changed TLS file for peers, and could not restart with it", "fix the file"},
 	vitals.PeerList:     {false, "might wait or create a second cluster if it lost its data", "restart it with a list of exactly the members"},
 	vitals.Admission:    {false, "would not be admitted if it lost its data", "finish the upgrade, or run latchkey member allow"},
 	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},
