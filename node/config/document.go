@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -26,6 +27,9 @@ var lineBreaks = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "
 
 // parseDocument parses a YAML or JSON file. Any document after the first must be empty.
 func parseDocument(text string) (*document, error) {
+	if !utf8.ValidString(text) || strings.Contains(text, "\x00") {
+		return nil, errors.New("it is not text in UTF-8, or in UTF-16 with a byte order mark; save it as UTF-8")
+	}
 	size := extent{aliased: make(map[*yaml.Node]bool)}
 	d := &document{root: &yaml.Node{Kind: yaml.MappingNode}, aliased: size.aliased}
 	for line := range strings.Lines(lineBreaks.Replace(text)) {

@@ -117,6 +117,8 @@ func TestNothingInAFileIsSilentlyMisread(t *testing.T) {
 		"name: a\n---\ndata-dir: b":     "after a --- line",
 		"---\n# nothing\n---\nname: a":  "after a --- line",
 		"name: a\n---\ndata-dir: [":     "parse configuration file",
+		"name: a # caf\xe9":             "save it as UTF-8",
+		"a\x00:\x00 \x00b\x00":          "save it as UTF-8",
 		"log-outputs: &loop [a, *loop]": "nested",
 	} {
 		if _, err := parseFile(t, text); !strings.Contains(fmt.Sprint(err), want) {

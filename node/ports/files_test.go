@@ -70,6 +70,7 @@ func TestUnusableFilesNameTheCause(t *testing.T) {
 		{f.Settings.TrustedCAFile, string(f.CA.Cert.Raw), "in PEM format"},
 		{f.Settings.CertFile, readString(t, f.Settings.CertFile) + pemOf(f.CA)[:100], "PEM block 2 is incomplete"},
 		{f.Settings.KeyFile, string(pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte("x")})), "encrypted"},
+		{f.Settings.TrustedCAFile, pemOf(f.Other) + "\xff\xfe" + strings.Join(strings.Split(pemOf(f.CA), ""), "\x00") + "\x00", "as UTF-8"},
 		{f.Settings.KeyFile, pemOf(f.CA), "no private key"},
 	} {
 		good := readString(t, c.file)

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/pemfile"
@@ -93,8 +94,10 @@ func (r *revocations) addFile(name string) error {
 
 func (r *revocations) add(der []byte) error {
 	list, err := x509.ParseRevocationList(der)
-	if err != nil {
+	if err != nil && strings.Contains(err.Error(), "crl version") {
 		return fmt.Errorf("%w; the list must have version 2, which openssl ca writes if its configuration sets crlnumber", err)
+	} else if err != nil {
+		return err
 	}
 	for i := range list.RevokedCertificateEntries {
 		r.serials[string(list.RevokedCertificateEntries[i].SerialNumber.Bytes())] = true

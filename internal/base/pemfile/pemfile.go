@@ -24,6 +24,9 @@ func Blocks(path string, limit int64) ([]*pem.Block, error) {
 	if err != nil {
 		return nil, err
 	}
+	if strings.Contains(text, "\x00-\x00-\x00-\x00-") {
+		return nil, fault(path, "it has a block in UTF-16 without a byte order mark at the start of the file; save the whole file as UTF-8")
+	}
 	text = seam.ReplaceAllString("\n"+text, "${1}"+begin)
 	var blocks []*pem.Block
 	for _, rest := range strings.Split(text, begin)[1:] {
