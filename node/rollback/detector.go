@@ -26,6 +26,8 @@ const (
 	// patience is how long a destination that cannot be read delays writes, and listTimeout bounds one listing.
 	patience    = 5 * time.Second
 	listTimeout = 15 * time.Second
+	// peerAttempts is how often the node asks its peers before it takes another cluster for a successor.
+	peerAttempts = 3
 	// maxDoubt is how long the node repeats a check whose evidence may be incomplete.
 	maxDoubt = time.Hour
 	// The pause between two attempts doubles from minPause to maxPause.
@@ -160,14 +162,23 @@ func (g *Detector) Check(ctx context.Context) error {
 	if err := g.readStart(ctx); err != nil {
 		return err
 	}
-	if !g.Checked() && g.c.PeerChecked(ctx) {
-		if err := g.awaitRisen(ctx); err != nil {
-			return err
-		}
-		g.checked.Store(true)
-		g.admit()
+	if err := g.askPeers(ctx); err != nil {
+		return err
 	}
 	return g.investigate(ctx)
+}
+
+// askPeers admits writes, and sets checked, if another member has finished its check.
+func (g *Detector) askPeers(ctx context.Context) error {
+	if g.Checked() || !g.c.PeerChecked(ctx) {
+		return nil
+	}
+	if err := g.awaitRisen(ctx); err != nil {
+		return err
+	}
+	g.checked.Store(true)
+	g.admit()
+	return nil
 }
 
 // investigate lists the destination, and acts on what the backups say.
@@ -185,6 +196,15 @@ func (g *Detector) investigate(ctx context.Context) error {
 	f, err := g.examine(ctx, g.relevant(backups, uptime))
 	if err != nil {
 		return err
+	}
+	// A peer that was slow to respond may still show that the cluster has kept running beside the other one.
+	for attempt := 1; f.successor != 0 && attempt < peerAttempts; attempt++ {
+		if err := g.askPeers(ctx); err != nil {
+			return err
+		}
+		if g.Checked() {
+			return g.investigate(ctx)
+		}
 	}
 	if f.rolledBack() {
 		g.report(f)

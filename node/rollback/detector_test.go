@@ -33,6 +33,8 @@ type world struct {
 	store.Store
 	*Detector
 	hangs, peer, noQuorum, emptied, getFails atomic.Bool
+	// peerFailures is how many of the next calls to the peers fail.
+	peerFailures atomic.Int64
 	// written is how far the cluster's revision is above current.
 	written atomic.Int64
 
@@ -122,7 +124,7 @@ func run(t *testing.T, backups []taken, test func(*testing.T, *world)) {
 			Revision: func(context.Context) (int64, error) {
 				return max(current+w.written.Load(), w.cluster().Rollback.Revision), nil
 			},
-			PeerChecked: func(context.Context) bool { return w.peer.Load() },
+			PeerChecked: func(context.Context) bool { return w.peerFailures.Add(-1) < 0 && w.peer.Load() },
 		})
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
@@ -254,6 +256,15 @@ func TestCopyThatBeginsLaterIsNoSuccessor(t *testing.T) {
 }
 
 // A node repeats its check while it sees no backup of its cluster from before its start.
+func TestSlowPeersMakeNoSuccessor(t *testing.T) {
+	run(t, []taken{{self, 10, 90}, {other, 5, 1000}}, func(t *testing.T, w *world) {
+		t.Helper()
+		w.peer.Store(true)
+		w.peerFailures.Store(peerAttempts - 1)
+		w.expect(t, time.Second, true, false)
+	})
+}
+
 func TestAlertOfARollbackThatAPeerRecordedDuringTheCheck(t *testing.T) {
 	run(t, []taken{{self, 0, 90}, {other, 0, 1000}}, func(t *testing.T, w *world) {
 		t.Helper()
