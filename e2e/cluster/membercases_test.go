@@ -310,7 +310,7 @@ func TestForeignCluster(t *testing.T) {
 		node := func(i int, directory string, members []string) *harness.Process {
 			p := &harness.Process{T: t, Dir: filepath.Join(root, directory), Addr: harness.FreeAddr(t), Args: append([]string{
 				"--name", fmt.Sprint("n", i), "--listen-peer-urls", urls[i], "--initial-advertise-peer-urls", urls[i],
-				"--initial-cluster", strings.Join(members, ","),
+				"--initial-cluster", strings.Join(members, ","), "--initial-cluster-token", "secret",
 			}, splitsFlag(shards)...)}
 			t.Cleanup(func() {
 				if p.Cmd != nil {

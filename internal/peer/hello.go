@@ -127,7 +127,7 @@ type decision struct {
 
 // anotherToken is the refusal text for a node that does not know the cluster's secret.
 const anotherToken = "it was started with a different --initial-cluster-token, or the two nodes were not both restored " +
-	"from the same backup with the same flags, or one of them has lost its data"
+	"from the same backup with the same flags, or the data directory of one is empty or from another cluster"
 
 // wrongNode returns the refusal text for a caller that has reached another node than it expected.
 func wrongNode(want, found uint64) string {
