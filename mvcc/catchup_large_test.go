@@ -102,7 +102,7 @@ func TestPhysicalCompactionDoesNotWaitForAReadOfALargeRevision(t *testing.T) {
 	for _, parked := range []bool{false, true} {
 		e, value := memEnv(t), strings.Repeat("v", valueBytes)
 		rev, g := deleteMany(t, e, keys, value), e.s.NewGroup()
-		defer g.Close()
+		t.Cleanup(g.Close)
 		next, waits := e.put("p/next", "v"), 0
 		pacer := &manualPacer{limit: math.MaxInt, yield: func(bytes int) bool {
 			if bytes <= maxPacedBytes {
