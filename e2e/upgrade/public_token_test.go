@@ -17,16 +17,16 @@ import (
 	"github.com/latchkey-db/latchkey/node/identity"
 )
 
-var errOpen = errors.New("the node accepts the default token from members")
-
-// checkClosed returns nil if the node's peer port does not know the secret of the default token.
-func (c *oldCluster) checkClosed(n *faults.Node) error {
+// isOpen reports whether the node's peer port knows the secret of the default token.
+func (c *oldCluster) isOpen(n *faults.Node) bool {
+	c.t.Helper()
 	cfg := peer.Config{Secret: []byte(identity.PeerSecret(config.DefaultClusterToken, "")), Node: 1, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
-	_, err := peer.Greet(c.ctx, cfg, []string{"http://" + n.Peer()}, 2)
-	if refused, ok := errors.AsType[*peer.RefusedError](err); !ok || refused.Proved {
-		return errors.Join(errOpen, err)
+	_, err := peer.Greet(c.ctx, cfg, []string{n.Peer()}, 2)
+	refused, ok := errors.AsType[*peer.RefusedError](err)
+	if !ok {
+		c.t.Fatalf("%s has not rejected an unknown member: %v", n.Name, err)
 	}
-	return nil
+	return refused.Proved
 }
 
 // A cluster with authentication and the default token closes its peer ports after the last node's upgrade. A holder
@@ -63,13 +63,13 @@ func TestUpgradeReplacesThePublicSecret(t *testing.T) {
 	}
 
 	for _, n := range c.Nodes {
-		if err := c.checkClosed(c.Nodes[0]); err == nil {
+		if !c.isOpen(c.Nodes[0]) {
 			t.Fatal("a node has dropped the public secret while a member needs it")
 		}
 		restart(c.now, n)
 	}
 	for _, n := range c.Nodes {
-		for c.checkClosed(n) != nil {
+		for c.isOpen(n) {
 			select {
 			case <-time.After(50 * time.Millisecond):
 			case <-c.ctx.Done():
@@ -78,5 +78,7 @@ func TestUpgradeReplacesThePublicSecret(t *testing.T) {
 		}
 	}
 	restart(c.old, c.Nodes[1])
-	succeed(t, c.checkClosed(c.Nodes[1]))
+	if c.isOpen(c.Nodes[1]) {
+		t.Error("the rollback has brought the public secret back")
+	}
 }
