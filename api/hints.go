@@ -40,15 +40,20 @@ func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 	if c := clientconn.OfCall(ctx); c != nil {
 		conn = c.Name()
 	}
-	node, start, end := h.routes.NodeForKey([]byte(key), conn)
+	node := h.routes.NodeForKey([]byte(key), conn)
 	if node == 0 {
 		return leaderhint.Hint{}
 	}
-	hint := leaderhint.Hint{Leader: node}
-	if users, id, err := h.gate.Identify(ctx); err == nil {
-		hint.Span = visible(users, id, []byte(key), keys.Span{Start: start, End: end})
+	return leaderhint.Hint{Leader: node, Span: h.spanOf(ctx, []byte(key))}
+}
+
+// spanOf returns the keys around key that its shard owns and the caller may read, or nil.
+func (h hints) spanOf(ctx context.Context, key []byte) *leaderhint.Span {
+	users, id, err := h.gate.Identify(ctx)
+	if err != nil {
+		return nil
 	}
-	return hint
+	return visible(users, id, key, h.routes.SpanOfKey(key))
 }
 
 // visible returns the part of a shard around key that the caller may read, or nil. Shard borders are

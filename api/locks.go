@@ -18,9 +18,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
-	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/lock"
-	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -191,6 +189,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
 		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(),
+		SoleLock: r.GetSoleLock(), Candidate: r.GetCandidateValue(),
 	}
 	var ok bool
 	req.Mode, ok = modeNames[r.GetMode()]
@@ -220,6 +219,12 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 // Release releases one hold of a lock.
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
+		if r.GetSessionId() != 0 {
+			holds, held, err := s.locks.ReleaseChecked(ctx, lock.Hold{
+				Name: r.GetLockKey(), Client: r.GetClientId(), Request: r.GetRequestId(), Session: r.GetSessionId(), Token: r.GetFencingToken(),
+			})
+			return &latchkeyv1.ReleaseResponse{Holds: int32(holds), Held: &held}, err
+		}
 		holds, err := s.locks.Release(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
@@ -361,47 +366,4 @@ func (s *locksService) ForceRelease(
 		}
 		return &latchkeyv1.ForceReleaseResponse{}, err
 	})
-}
-
-// OpenSession grants a session.
-func (s *locksService) OpenSession(ctx context.Context, r *latchkeyv1.OpenSessionRequest) (*latchkeyv1.Session, error) {
-	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.Session, error) {
-		if len(r.GetClientId()) > lock.MaxClient {
-			return nil, &lock.FieldError{Field: "client_id", Reason: "is too long"}
-		}
-		return sessionMessage(s.locks.OpenSession(ctx, millis(r.GetTtlMs()), r.GetLockKey()))
-	})
-}
-
-// RenewSession renews a session.
-func (s *locksService) RenewSession(ctx context.Context, r *latchkeyv1.RenewSessionRequest) (*latchkeyv1.Session, error) {
-	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.Session, error) {
-		if err := checkSession(r.GetSessionId()); err != nil {
-			return nil, err
-		}
-		return sessionMessage(s.locks.RenewSession(ctx, r.GetSessionId()))
-	})
-}
-
-// CloseSession ends a session and releases its locks. It is idempotent.
-func (s *locksService) CloseSession(
-	ctx context.Context, r *latchkeyv1.CloseSessionRequest,
-) (*latchkeyv1.CloseSessionResponse, error) {
-	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
-		if err := checkSession(r.GetSessionId()); err != nil {
-			return nil, err
-		}
-		err := s.locks.CloseSession(ctx, r.GetSessionId())
-		if errors.Is(err, lease.ErrNotFound) || errors.Is(err, mvcc.ErrLeaseNotFound) {
-			err = nil
-		}
-		return &latchkeyv1.CloseSessionResponse{}, err
-	})
-}
-
-func checkSession(id int64) error {
-	if id <= 0 {
-		return &lock.FieldError{Field: "session_id", Reason: "is not a valid session ID"}
-	}
-	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/keyspace/validate"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 // MinTTL returns the shortest TTL of a lease in seconds.
@@ -129,3 +130,8 @@ func (k *Keyspace) LeaseRenewAhead(ctx context.Context, id int64, key []byte) (t
 
 // LeaseNear returns a random positive lease ID that the shard of key owns. The same holds for its keys.DelayLease.
 func (k *Keyspace) LeaseNear(key []byte) int64 { return k.router.LeaseNear(key) }
+
+// ReusesSessions reports whether every member can apply the commands of a reused session.
+func (k *Keyspace) ReusesSessions() bool {
+	return k.cluster.State().Cluster.Version >= system.ReusesSessions
+}

@@ -34,7 +34,7 @@ func (t *Table) Track() *Changes {
 	return t.tracked
 }
 
-// Take returns the leases whose record, shadow, registrations or keys have changed since the last call.
+// Take returns the leases whose record, shadow, registrations, receipt or keys have changed since the last call.
 // The first call returns all. An ID may appear twice.
 func (c *Changes) Take() []int64 {
 	c.t.mu.Lock()
@@ -124,6 +124,9 @@ func (t *Table) Import(b *pebble.Batch, l *reshardcmd.Lease) error {
 		for _, shard := range l.GetRegistered() {
 			err = errors.Join(err, b.Set(t.registrationKey(id, shard), nil, nil))
 		}
+		if l.GetReceipt() != 0 {
+			err = errors.Join(err, t.setReceiptLocked(b, id, l.GetReceipt()))
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("import lease %x: %w", id, err)
@@ -137,6 +140,9 @@ func (t *Table) removeLocked(b *pebble.Batch, id int64) (err error) {
 		err = b.Delete(t.recordKey(id), nil)
 		for _, shard := range t.attachments.get(id).shards() {
 			err = errors.Join(err, b.Delete(t.registrationKey(id, shard), nil))
+		}
+		if t.receiptLocked(id) != 0 {
+			err = errors.Join(err, b.Delete(t.idKey(kindReceipt, id), nil))
 		}
 	}
 	if _, ok := t.shadows[id]; ok {

@@ -105,9 +105,10 @@ const (
 	kindRegistration = 'g'
 	kindShadow       = 'h'
 	kindTombstone    = 't'
+	kindReceipt      = 'p'
 
 	// kinds lists all kinds.
-	kinds = "cghrt"
+	kinds = "cghprt"
 
 	counterVersion = 1
 )

@@ -31,4 +31,5 @@ type Leases interface {
 	LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
 	LeaseNear(key []byte) int64
 	MinTTL() int64
+	ReusesSessions() bool
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
@@ -57,7 +56,7 @@ func (a *attempt) newTicket(name string) *ticket {
 	t := &ticket{attempt: a, name: name, prefix: prefixOf([]byte(name)), leaving: alone}
 	switch {
 	case a.r.Session != 0:
-		t.key = t.leaseKey(a.r.Session)
+		t.key = sessionKey(t.name, a.r.Session)
 	case a.r.Client != "":
 		t.key = clientKey(t.prefix, a.r.Client)
 	}
@@ -69,9 +68,6 @@ func (a *attempt) newTicket(name string) *ticket {
 	}
 	return t
 }
-
-// leaseKey returns the key that etcd's recipes use for a lease.
-func (t *ticket) leaseKey(lease int64) string { return t.prefix + strconv.FormatInt(lease, 16) }
 
 // divided reports whether a split point divides the queue.
 func (t *ticket) divided() bool {
@@ -154,6 +150,12 @@ func (t *ticket) enqueue(ctx context.Context) error {
 		if t.found == nil && keyspace.Rejected(err) && !keyspace.Overloaded(err) && t.findOwnHold(ctx) {
 			continue
 		}
+		if status == lockcmd.Busy || t.found == nil && t.hasStray(ctx, err) {
+			if err := t.joinOrRefuse(ctx); err != nil {
+				return err
+			}
+			continue
+		}
 		if err != nil || status == lockcmd.Applied {
 			return err
 		}
@@ -166,7 +168,7 @@ func (t *ticket) enqueue(ctx context.Context) error {
 				return err
 			}
 			if t.found != nil && (len(t.found.Calls) == 0 || t.found.Lease == 0) {
-				return ErrOtherClient
+				return cmp.Or(t.mayJoin(), ErrOtherClient)
 			}
 		}
 		if t.try {
@@ -270,15 +272,16 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	var c *lockcmd.Command
 	switch {
 	case !e.Own:
-		t.key = t.leaseKey(r.Session) // an entry that was to be reentered may have gone
+		t.key = sessionKey(t.name, r.Session) // an entry that was to be reentered may have gone
 		e.Key = t.key
 		c = e.putCommand()
 		c.Renew = !r.SkipRenewal && t.check != nil // without a check, the command cannot grant the lock
+		c.SoleLock = r.SoleLock
 	case r.Client != "":
 		c = e.grantCommand(t.s.store.LeaseNear([]byte(t.key)))
 	default:
 		lease := t.s.store.LeaseNear([]byte(t.prefix))
-		t.key = t.leaseKey(lease)
+		t.key = sessionKey(t.name, lease)
 		if t.divided() {
 			lease = t.s.store.LeaseNear([]byte(t.key))
 		}
@@ -299,6 +302,8 @@ func (t *ticket) mayJoin() error {
 	calls := active(e.Calls)
 	reenters := len(calls) > 0 && callIndex(calls, t.request) < 0
 	switch {
+	case r.SoleLock && callIndex(e.Calls, t.request) < 0:
+		return ErrSessionBusy
 	case e.Client != r.Client, len(e.Calls) == 0:
 		return ErrOtherClient
 	case e.Own && r.Session != 0 && r.Session != e.Lease, !e.Own && r.Session == 0:

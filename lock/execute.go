@@ -39,6 +39,9 @@ func (s *Service) executeInSteps(ctx context.Context, c *lockcmd.Command, quota 
 	if len(c.GetResizes()) > 0 {
 		return &lockcmd.Result{Status: lockcmd.NotResizable}, nil
 	}
+	if c.GetSoleLock() {
+		return &lockcmd.Result{Status: lockcmd.Busy}, nil
+	}
 	if err := s.grantLeases(ctx, string(c.GetKey()), c.GetGrants(), quota); err != nil {
 		return nil, err
 	}

@@ -6,16 +6,18 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/router"
 )
 
 // A hold key keeps an entry's position for its minimum hold. It is reserved while it is on the entry's lease, and
 // started once it is on a countdown. See docs/design/locks.md#minimum-hold.
 
 // A hold key is the entry's key, holdInfix and holdIDLength random characters. It sorts after the lock-delay key.
-// The clients find their hold keys by holdInfix, so it cannot change.
+// Stored keys have holdInfix, so it cannot change.
 const (
 	holdInfix    = "-hold-"
 	holdIDLength = 16
@@ -64,6 +66,28 @@ func (e *Standing) reserve(c *lockcmd.Command) {
 func (e *Standing) reservation() *lockcmd.Op {
 	value := Entry{Mode: e.Mode, Permits: e.Permits, Of: e.Of, Auxiliary: true}
 	return &lockcmd.Op{Key: []byte(e.Minimum.Key), Value: value.Value(), Lease: e.Lease}
+}
+
+// lift deletes hold keys of a closed session.
+func (s *Service) lift(ctx context.Context, session int64, l Lift) error {
+	entry := sessionKey(l.Name, session)
+	resp, err := s.store.Read(ctx, router.Query{Range: under(entry + holdInfix)})
+	if errors.Is(err, auth.ErrPermissionDenied) {
+		return nil // the acquire needed the same permission
+	}
+	for _, kv := range resp.GetKvs() {
+		found := standingOf(kv)
+		if of, _ := entryOfHoldKey(found.Key); of != entry || !found.Auxiliary || found.Token <= l.After {
+			continue
+		}
+		err = errors.Join(err, s.update(ctx, found, s.loader(ctx, found.Key), func(hold *Standing) (*lockcmd.Command, error) {
+			if hold == nil || hold.Token != found.Token {
+				return nil, nil
+			}
+			return hold.deleteCommand(), nil
+		}))
+	}
+	return err
 }
 
 // dropOrphan deletes a reserved hold key if its entry was deleted through etcd's API. Such a key can never start, and

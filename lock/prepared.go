@@ -18,13 +18,13 @@ type Prepared struct {
 
 // Prepare starts an Acquire and returns its first command. The caller runs that within the quota, awaits the outcome
 // even if its client hangs up, passes it to Settle, and then calls Finish. Prepare returns nil and has no effect if the
-// request is invalid, has a minimum hold, or needs more than a read of the local replica first.
+// request is invalid, has a minimum hold, is a candidacy, or needs more than a read of the local replica first.
 //
 // Unlike Acquire, Prepare does not look for an earlier attempt's entry. That would slow every call of a lock stream, whose
 // clients retry only after a failure. For a retry, the command finds the key taken, and Finish runs a second one.
 func (s *Service) Prepare(ctx context.Context, r *Request) (*Prepared, *lockcmd.Command) {
 	names := []string{r.Name}
-	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 || r.Minimum > 0 {
+	if r.check(names) != nil || r.Session != 0 && r.TTL > 0 || r.Minimum > 0 || r.Candidate != nil || r.SoleLock && !s.store.ReusesSessions() {
 		return nil, nil
 	}
 	a := s.newAttempt(ctx, names, r)

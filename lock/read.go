@@ -24,6 +24,11 @@ func clientKey(prefix, client string) string {
 	return prefix + strconv.FormatUint(binary.BigEndian.Uint64(sum[:8])>>1, 16)
 }
 
+// sessionKey returns the key of a session's entry, which is the one that etcd's recipes use for a lease.
+func sessionKey(name string, session int64) string {
+	return name + "/" + strconv.FormatInt(session, 16)
+}
+
 // minHashDigits is the fewest digits that a client's hash or a drawn lease ID has, except in two cases per million.
 const minHashDigits = 12
 

@@ -74,6 +74,10 @@ type Request struct {
 	KeepPosition bool
 	// SkipRenewal grants a free lock without renewing Session, which it requires. The grant's Life is then zero.
 	SkipRenewal bool
+	// SoleLock fails the request with ErrSessionBusy if Session has another entry, or is on another shard than the lock.
+	SoleLock bool
+	// Candidate, unless nil, makes the request a candidacy in an election, with that value. See Service.stand.
+	Candidate []byte
 	// Waiting, unless nil, is called with the key of each queue entry that has to wait. The call waits for it.
 	Waiting func(key string)
 }
@@ -149,7 +153,26 @@ func (r *Request) check(names []string) error {
 	return cmp.Or(
 		checkDuration("lease_time_ms", r.TTL, MaxTTL), checkDuration("block_time_ms", r.Wait, MaxWait),
 		checkDuration("lock_delay_ms", r.Delay, MaxDelay), checkDuration("hold_at_least_ms", r.Minimum, MaxMinimum), r.checkMode(),
+		r.checkSessionUse(names),
 	)
+}
+
+// checkSessionUse validates the fields that reserve the session for one lock.
+func (r *Request) checkSessionUse(names []string) error {
+	switch {
+	case r.SoleLock && (r.Session == 0 || r.ID == ""):
+		return &FieldError{"sole_lock", "requires session_id and request_id"}
+	case r.SoleLock && (len(names) > 1 || r.Minimum > 0 || r.Candidate != nil):
+		return &FieldError{"sole_lock", "cannot be combined with several keys, hold_at_least_ms or candidate_value"}
+	case r.Candidate == nil:
+		return nil
+	case r.Session == 0 || len(names) > 1:
+		return &FieldError{"candidate_value", "requires session_id and a single lock"}
+	case r.Client != "" || r.kind().Sharable() || r.Metadata != "" || r.Minimum > 0:
+		return &FieldError{"candidate_value", "cannot be combined with client_id, a shared mode, permits, metadata or hold_at_least_ms"}
+	default:
+		return nil
+	}
 }
 
 func (r *Request) checkMode() error {

@@ -3,11 +3,14 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/lease"
+	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -69,10 +72,32 @@ func (s *Service) RenewSession(ctx context.Context, id int64) (*Session, error) 
 	return &Session{life(began, ttl), id}, nil
 }
 
-// CloseSession revokes a session, and so deletes all its queue entries.
-func (s *Service) CloseSession(ctx context.Context, id int64) error {
+// Lift names the minimum holds of a session that no program relies on: those of one lock, with tokens above After.
+type Lift struct {
+	Name  string
+	After int64
+}
+
+// CloseSession revokes a session, and so deletes all its queue entries. It then lifts minimum holds. It is idempotent.
+func (s *Service) CloseSession(ctx context.Context, id int64, lifts ...Lift) error {
+	if len(lifts) > MaxNames {
+		return &FieldError{"lift", fmt.Sprintf("must not name more than %d locks", MaxNames)}
+	}
+	for _, l := range lifts {
+		if err := checkNames(l.Name, ""); err != nil {
+			return err
+		}
+	}
+	// The revocation comes first, because no hold key can start afterwards.
 	_, err := s.store.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
-	return err
+	if err != nil && !errors.Is(err, lease.ErrNotFound) && !errors.Is(err, mvcc.ErrLeaseNotFound) {
+		return err
+	}
+	var g errgroup.Group
+	for _, l := range lifts {
+		g.Go(func() error { return s.lift(ctx, id, l) })
+	}
+	return g.Wait()
 }
 
 // checkSession verifies that a session exists and that its TTL is at least ttl.

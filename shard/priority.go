@@ -18,7 +18,7 @@ func priorityOf(request any) raft.Priority {
 		releases = true
 		mvcc.EachPut(req, func(*pb.PutRequest) { releases = false })
 	case *lockcmd.Command:
-		releases = req.GetModRevision() != 0 // a command on an existing queue entry counts as a release
+		releases = req.GetModRevision() != 0 || req.OnlyReceipt() // a command on an existing queue entry counts as a release
 	}
 	if releases {
 		return raft.Release

@@ -11,7 +11,7 @@ import (
 // It changes neither c nor the bytes of p's old payload, which a retry sends again. See docs/design/leases.md.
 func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Precondition) {
 	var incarnation, term uint64
-	if id := c.Session(); id != 0 && !d.occupied(c.Queue()) {
+	if id := c.Session(); id != 0 && !d.occupied(c.Queue()) && !d.refusesAsBusy(c) {
 		incarnation, term = d.keeper.renewLive(id, p.Term, g)
 	}
 	if incarnation != c.GetRenewed() {
@@ -22,6 +22,11 @@ func (d *Data) renewInAcquire(p *raft.Proposal, c *lockcmd.Command, g *Precondit
 		d.observer.LeaseRenewed()
 		d.replica.Stall("renewed")
 	}
+}
+
+// refusesAsBusy reports whether a command requires a session without keys, but the session has one. A renewal would prolong that stray entry.
+func (d *Data) refusesAsBusy(c *lockcmd.Command) bool {
+	return c.GetSoleLock() && !d.leases.Every(c.SoleLease(), func([]byte) bool { return false })
 }
 
 // renewLive restarts a lease's timer for a command that is restricted to onlyTerm, unless that is 0. It returns the

@@ -43,6 +43,7 @@ var codesByText = map[string]Code{
 	Text(Status(keyspace.ErrInherited)):  "entry_inherited",
 	Text(Status(lock.ErrOtherMode)):      "mode_conflict",
 	Text(Status(lock.ErrOtherClient)):    "client_conflict",
+	Text(Status(lock.ErrSessionBusy)):    "session_busy",
 	Text(ErrNoSession):                   "session_not_found",
 	Text(ErrTooManyRequests):             "too_many_requests",
 	Text(errTooManyHolds):                "too_many_holds",

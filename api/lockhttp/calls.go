@@ -55,11 +55,19 @@ func (h *Handler) renew(ctx context.Context, r *renewJSON) (int, any, error) {
 	}, err
 }
 
-func (h *Handler) release(ctx context.Context, r *releaseJSON) (int, any, error) {
-	resp, err := h.calls.Release(ctx, &latchkeyv1.ReleaseRequest{
-		LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken, RequestId: r.RequestID,
-	})
-	return http.StatusOK, releasedJSON{Released: true, Holds: resp.GetHolds()}, err
+func (h *Handler) release(ctx context.Context, r *releaseJSON) (_ int, _ any, err error) {
+	m := &latchkeyv1.ReleaseRequest{LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken, RequestId: r.RequestID}
+	if r.SessionID != "" {
+		m.SessionId, err = sessionID(r.SessionID)
+		if err != nil {
+			return 0, nil, err
+		}
+	}
+	resp, err := h.calls.Release(ctx, m)
+	if err != nil {
+		return 0, nil, err
+	}
+	return http.StatusOK, releasedJSON{Released: true, Holds: resp.GetHolds(), Held: resp.Held}, nil
 }
 
 func (h *Handler) validate(ctx context.Context, r *validateJSON) (int, any, error) {
@@ -90,12 +98,16 @@ func (h *Handler) renewSession(ctx context.Context, r *sessionIDJSON) (int, any,
 	return http.StatusOK, sessionJSONOf(resp), err
 }
 
-func (h *Handler) closeSession(ctx context.Context, r *sessionIDJSON) (int, any, error) {
+func (h *Handler) closeSession(ctx context.Context, r *closeSessionJSON) (int, any, error) {
 	id, err := sessionID(r.SessionID)
 	if err != nil {
 		return 0, nil, err
 	}
-	_, err = h.calls.CloseSession(ctx, &latchkeyv1.CloseSessionRequest{SessionId: id})
+	m := &latchkeyv1.CloseSessionRequest{SessionId: id}
+	for _, l := range r.Lift {
+		m.Lift = append(m.Lift, &latchkeyv1.Lift{LockKey: l.LockKey, AfterToken: l.AfterToken})
+	}
+	_, err = h.calls.CloseSession(ctx, m)
 	return http.StatusOK, closedJSON{Closed: true}, err
 }
 

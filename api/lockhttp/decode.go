@@ -45,8 +45,30 @@ func decodeRequest(body []byte, into any) error {
 			return &lock.FieldError{Field: name, Reason: "is given twice"}
 		}
 		seen[i] = true
-		if want := decodeField(members[name], request.Field(i).Addr().Interface()); want != "" {
+		if field := request.Field(i); field.Kind() == reflect.Slice && field.Type().Elem().Kind() == reflect.Struct {
+			if err := decodeObjects(name, members[name], field); err != nil {
+				return err
+			}
+		} else if want := decodeField(members[name], request.Field(i).Addr().Interface()); want != "" {
 			return &lock.FieldError{Field: name, Reason: "must be " + want}
+		}
+	}
+	return nil
+}
+
+// decodeObjects decodes the named array into a slice of structs, with the rules of decodeRequest.
+func decodeObjects(name string, array json.RawMessage, into reflect.Value) error {
+	if count.TooManyItems(array) {
+		return &lock.FieldError{Field: name, Reason: "must be a shorter array of objects"}
+	}
+	var objects []json.RawMessage
+	if json.Unmarshal(array, &objects) != nil || slices.ContainsFunc(objects, func(o json.RawMessage) bool { return o[0] != '{' }) {
+		return &lock.FieldError{Field: name, Reason: "must be an array of objects"}
+	}
+	into.Set(reflect.MakeSlice(into.Type(), len(objects), len(objects)))
+	for i, object := range objects {
+		if err := decodeRequest(object, into.Index(i).Addr().Interface()); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -70,7 +92,7 @@ func decodeField(value json.RawMessage, into any) (want string) {
 		return ""
 	}
 	switch into.(type) {
-	case *string:
+	case *string, **string:
 		want = "a string"
 	case *[]string:
 		if count.TooManyItems(value) {

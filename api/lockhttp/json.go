@@ -1,6 +1,7 @@
 package lockhttp
 
 import (
+	"encoding/base64"
 	"strconv"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
@@ -13,23 +14,25 @@ import (
 // ID in hex as etcdctl prints it, because some JSON parsers lack 64-bit integers.
 
 type acquireJSON struct {
-	LockKey       string   `json:"lock_key"`
-	Keys          []string `json:"keys"`
-	ClientID      string   `json:"client_id"`
-	HolderName    string   `json:"holder_name"`
-	RequestID     string   `json:"request_id"`
-	LeaseTimeMS   int64    `json:"lease_time_ms"`
-	SessionID     string   `json:"session_id"`
-	BlockTimeMS   int64    `json:"block_time_ms"`
-	Mode          string   `json:"mode"`
-	Permits       int32    `json:"permits"`
-	Of            int32    `json:"of"`
-	LockDelayMS   int64    `json:"lock_delay_ms"`
-	Metadata      string   `json:"metadata"`
-	KeepPosition  bool     `json:"keep_position"`
-	SkipRenewal   bool     `json:"skip_renewal"`
-	HoldAtLeastMS int64    `json:"hold_at_least_ms"`
-	DeferMinimum  bool     `json:"defer_minimum"`
+	LockKey        string   `json:"lock_key"`
+	Keys           []string `json:"keys"`
+	ClientID       string   `json:"client_id"`
+	HolderName     string   `json:"holder_name"`
+	RequestID      string   `json:"request_id"`
+	LeaseTimeMS    int64    `json:"lease_time_ms"`
+	SessionID      string   `json:"session_id"`
+	BlockTimeMS    int64    `json:"block_time_ms"`
+	Mode           string   `json:"mode"`
+	Permits        int32    `json:"permits"`
+	Of             int32    `json:"of"`
+	LockDelayMS    int64    `json:"lock_delay_ms"`
+	Metadata       string   `json:"metadata"`
+	KeepPosition   bool     `json:"keep_position"`
+	SkipRenewal    bool     `json:"skip_renewal"`
+	HoldAtLeastMS  int64    `json:"hold_at_least_ms"`
+	DeferMinimum   bool     `json:"defer_minimum"`
+	SoleLock       bool     `json:"sole_lock"`
+	CandidateValue *string  `json:"candidate_value"`
 }
 
 type grantJSON struct {
@@ -86,11 +89,13 @@ type releaseJSON struct {
 	ClientID     string `json:"client_id"`
 	FencingToken int64  `json:"fencing_token"`
 	RequestID    string `json:"request_id"`
+	SessionID    string `json:"session_id"`
 }
 
 type releasedJSON struct {
 	Released bool  `json:"released"`
 	Holds    int32 `json:"holds"`
+	Held     *bool `json:"held,omitempty"`
 }
 
 type forceReleasedJSON struct {
@@ -138,10 +143,27 @@ type sessionIDJSON struct {
 }
 
 type sessionJSON struct {
-	SessionID        string `json:"session_id"`
-	ClientID         string `json:"client_id,omitempty"`
-	TTLMS            int64  `json:"ttl_ms"`
-	ExpiresAtEpochMS int64  `json:"expires_at_epoch_ms"`
+	SessionID        string    `json:"session_id"`
+	ClientID         string    `json:"client_id,omitempty"`
+	TTLMS            int64     `json:"ttl_ms"`
+	ExpiresAtEpochMS int64     `json:"expires_at_epoch_ms"`
+	Span             *spanJSON `json:"span,omitempty"`
+}
+
+// spanJSON has its bounds in base64, because a shard can begin at any bytes.
+type spanJSON struct {
+	Start string `json:"start"`
+	End   string `json:"end"`
+}
+
+type closeSessionJSON struct {
+	SessionID string     `json:"session_id"`
+	Lift      []liftJSON `json:"lift"`
+}
+
+type liftJSON struct {
+	LockKey    string `json:"lock_key"`
+	AfterToken int64  `json:"after_token"`
 }
 
 type closedJSON struct {
@@ -170,6 +192,10 @@ func (r *acquireJSON) message() (*latchkeyv1.AcquireRequest, error) {
 		LockKey: r.LockKey, Keys: r.Keys, ClientId: r.ClientID, HolderName: r.HolderName, RequestId: r.RequestID, LeaseTimeMs: r.LeaseTimeMS,
 		BlockTimeMs: r.BlockTimeMS, Permits: r.Permits, Of: r.Of, LockDelayMs: r.LockDelayMS, Metadata: r.Metadata,
 		KeepPosition: r.KeepPosition, SkipRenewal: r.SkipRenewal, HoldAtLeastMs: r.HoldAtLeastMS, DeferMinimum: r.DeferMinimum,
+		SoleLock: r.SoleLock,
+	}
+	if r.CandidateValue != nil {
+		m.CandidateValue = []byte(*r.CandidateValue)
 	}
 	var err error
 	m.Mode, err = parseMode(r.Mode)
@@ -233,5 +259,9 @@ func deadlockJSONOf(d *latchkeyv1.Deadlock) (cycle []waitingJSON) {
 }
 
 func sessionJSONOf(s *latchkeyv1.Session) *sessionJSON {
-	return &sessionJSON{SessionID: lockjson.SessionName(s.GetSessionId()), TTLMS: s.GetTtlMs(), ExpiresAtEpochMS: s.GetExpiresAtEpochMs()}
+	session := &sessionJSON{SessionID: lockjson.SessionName(s.GetSessionId()), TTLMS: s.GetTtlMs(), ExpiresAtEpochMS: s.GetExpiresAtEpochMs()}
+	if span := s.GetSpan(); span != nil {
+		session.Span = &spanJSON{base64.StdEncoding.EncodeToString(span.GetStart()), base64.StdEncoding.EncodeToString(span.GetEnd())}
+	}
+	return session
 }

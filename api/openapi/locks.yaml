@@ -167,11 +167,23 @@ paths:
       summary: Close a session and remove its queue entries. Idempotent.
       requestBody:
         required: true
-        content: {application/json: {schema: {$ref: '#/components/schemas/SessionID'}}}
+        content: {application/json: {schema: {$ref: '#/components/schemas/CloseSession'}}}
       responses:
         '200':
           description: The session is closed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Closed'}}}
+        default: {$ref: '#/components/responses/Failed'}
+  /api/v1/renewals:
+    post:
+      operationId: renewMany
+      summary: Renew many sessions or locks.
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/Renewals'}}}
+      responses:
+        '200':
+          description: Each renewal has a result, which may be an error.
+          content: {application/json: {schema: {$ref: '#/components/schemas/RenewalResults'}}}
         default: {$ref: '#/components/responses/Failed'}
   /api/v1/shards:
     get:
@@ -375,6 +387,8 @@ components:
         defer_minimum: {type: boolean, default: false}
         keep_position: {type: boolean, default: false}
         skip_renewal: {type: boolean, default: false}
+        sole_lock: {type: boolean, default: false, description: 'Fails as session_busy if the session has another lock, or is on another shard.'}
+        candidate_value: {type: string, description: 'Campaigns in an election with this value. The entry stays queued until it is released or its session ends.'}
         metadata: {type: string, maxLength: 4096}
     Grant:
       type: object
@@ -490,11 +504,13 @@ components:
         client_id: {type: string}
         fencing_token: {type: integer, format: int64}
         request_id: {type: string}
+        session_id: {type: string, description: "The lock's session, if that had a span. It asks whether the lock was still held."}
     Released:
       type: object
       properties:
         released: {type: boolean}
         holds: {type: integer, format: int32, description: The holds that remain.}
+        held: {type: boolean, description: 'Whether the lock was held until this release or an earlier attempt of it. Only with session_id.'}
     ForceReleased:
       type: object
       properties:
@@ -586,6 +602,49 @@ components:
         client_id: {type: string}
         ttl_ms: {type: integer, format: int64}
         expires_at_epoch_ms: {type: integer, format: int64}
+        span: {$ref: '#/components/schemas/Span'}
+    Span:
+      type: object
+      description: A new session can be reused for the locks whose name and a slash lie from start up to but excluding end. An empty end is unbounded.
+      properties:
+        start: {type: string, contentEncoding: base64}
+        end: {type: string, contentEncoding: base64}
+    CloseSession:
+      type: object
+      additionalProperties: false
+      properties:
+        session_id: {type: string}
+        lift: {type: array, maxItems: 64, items: {$ref: '#/components/schemas/Lift'}, description: The locks whose minimum holds end too.}
+    Lift:
+      type: object
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        after_token: {type: integer, format: int64, default: 0, description: Spares the minimum holds of the grants up to this token.}
+    Renewals:
+      type: object
+      additionalProperties: false
+      properties:
+        renewals: {type: array, minItems: 1, maxItems: 256, items: {$ref: '#/components/schemas/Renewal'}}
+    Renewal:
+      type: object
+      additionalProperties: false
+      description: Give either session_id, or the fields of a lock.
+      properties:
+        session_id: {type: string}
+        lock_key: {type: string}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+    RenewalResults:
+      type: object
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/RenewalResult'}, description: In the order of the request.}
+    RenewalResult:
+      type: object
+      description: The response that a single call would get.
+      properties:
+        status: {type: integer, format: int64}
+        body: {oneOf: [{$ref: '#/components/schemas/Session'}, {$ref: '#/components/schemas/Renewed'}, {$ref: '#/components/schemas/Error'}]}
     Closed:
       type: object
       properties:

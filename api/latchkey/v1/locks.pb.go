@@ -182,9 +182,17 @@ type AcquireRequest struct {
 	DeferMinimum bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"`
 	// holder_name tells operators where the request comes from, such as "HOST:PID". Unlike client_id,
 	// it has no effect on locking, so requests may share it.
-	HolderName    string `protobuf:"bytes,17,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HolderName string `protobuf:"bytes,17,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
+	// sole_lock lets a client reuse a session that has a span. The request fails with FailedPrecondition
+	// if the session has another queue entry, or is not on the lock's shard. It requires session_id and
+	// request_id, and excludes keys, hold_at_least_ms and candidate_value.
+	SoleLock bool `protobuf:"varint,18,opt,name=sole_lock,json=soleLock,proto3" json:"sole_lock,omitempty"`
+	// candidate_value campaigns in an election of etcd's recipes, with this value. The entry stays queued
+	// until it is released or its session ends, even if the call fails. It requires session_id, and
+	// excludes keys, client_id, a shared mode, permits, metadata and hold_at_least_ms.
+	CandidateValue []byte `protobuf:"bytes,19,opt,name=candidate_value,json=candidateValue,proto3,oneof" json:"candidate_value,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AcquireRequest) Reset() {
@@ -334,6 +342,20 @@ func (x *AcquireRequest) GetHolderName() string {
 		return x.HolderName
 	}
 	return ""
+}
+
+func (x *AcquireRequest) GetSoleLock() bool {
+	if x != nil {
+		return x.SoleLock
+	}
+	return false
+}
+
+func (x *AcquireRequest) GetCandidateValue() []byte {
+	if x != nil {
+		return x.CandidateValue
+	}
+	return nil
 }
 
 type AcquireResponse struct {
@@ -1161,7 +1183,9 @@ type ReleaseRequest struct {
 	ClientId     string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	FencingToken int64                  `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	// request_id selects the hold to release. If it is empty, the newest hold is released.
-	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// session_id asks whether the lock was still held. It is the lock's session, which must have had a span.
+	SessionId     int64 `protobuf:"varint,5,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1224,10 +1248,20 @@ func (x *ReleaseRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *ReleaseRequest) GetSessionId() int64 {
+	if x != nil {
+		return x.SessionId
+	}
+	return 0
+}
+
 type ReleaseResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// holds is the number of holds that remain. At 0 the client no longer holds the lock.
-	Holds         int32 `protobuf:"varint,1,opt,name=holds,proto3" json:"holds,omitempty"`
+	Holds int32 `protobuf:"varint,1,opt,name=holds,proto3" json:"holds,omitempty"`
+	// held is set if the request has session_id. It says whether the lock was held until this release or
+	// an earlier attempt of it.
+	Held          *bool `protobuf:"varint,2,opt,name=held,proto3,oneof" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1267,6 +1301,13 @@ func (x *ReleaseResponse) GetHolds() int32 {
 		return x.Holds
 	}
 	return 0
+}
+
+func (x *ReleaseResponse) GetHeld() bool {
+	if x != nil && x.Held != nil {
+		return *x.Held
+	}
+	return false
 }
 
 type ValidateRequest struct {
@@ -2322,8 +2363,11 @@ type Session struct {
 	SessionId        int64                  `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	TtlMs            int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	ExpiresAtEpochMs int64                  `protobuf:"varint,3,opt,name=expires_at_epoch_ms,json=expiresAtEpochMs,proto3" json:"expires_at_epoch_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// span is set by OpenSession with lock_key, if the session can be reused. It can then serve, one at a
+	// time and with sole_lock, the locks whose name and a slash lie in the span.
+	Span          *Span `protobuf:"bytes,4,opt,name=span,proto3" json:"span,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Session) Reset() {
@@ -2377,6 +2421,66 @@ func (x *Session) GetExpiresAtEpochMs() int64 {
 	return 0
 }
 
+func (x *Session) GetSpan() *Span {
+	if x != nil {
+		return x.Span
+	}
+	return nil
+}
+
+// Span is the keys [start, end). An empty end means no upper bound.
+type Span struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte                 `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Span) Reset() {
+	*x = Span{}
+	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Span) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Span) ProtoMessage() {}
+
+func (x *Span) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Span.ProtoReflect.Descriptor instead.
+func (*Span) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *Span) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *Span) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
 type RenewSessionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SessionId     int64                  `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
@@ -2386,7 +2490,7 @@ type RenewSessionRequest struct {
 
 func (x *RenewSessionRequest) Reset() {
 	*x = RenewSessionRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2502,7 @@ func (x *RenewSessionRequest) String() string {
 func (*RenewSessionRequest) ProtoMessage() {}
 
 func (x *RenewSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[29]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2515,7 @@ func (x *RenewSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewSessionRequest.ProtoReflect.Descriptor instead.
 func (*RenewSessionRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{29}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RenewSessionRequest) GetSessionId() int64 {
@@ -2422,15 +2526,17 @@ func (x *RenewSessionRequest) GetSessionId() int64 {
 }
 
 type CloseSessionRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SessionId     int64                  `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	SessionId int64                  `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	// lift names up to 64 locks whose acquires have failed. The call also ends their minimum holds.
+	Lift          []*Lift `protobuf:"bytes,2,rep,name=lift,proto3" json:"lift,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CloseSessionRequest) Reset() {
 	*x = CloseSessionRequest{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2548,7 @@ func (x *CloseSessionRequest) String() string {
 func (*CloseSessionRequest) ProtoMessage() {}
 
 func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[30]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,12 +2561,73 @@ func (x *CloseSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionRequest.ProtoReflect.Descriptor instead.
 func (*CloseSessionRequest) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{30}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CloseSessionRequest) GetSessionId() int64 {
 	if x != nil {
 		return x.SessionId
+	}
+	return 0
+}
+
+func (x *CloseSessionRequest) GetLift() []*Lift {
+	if x != nil {
+		return x.Lift
+	}
+	return nil
+}
+
+// Lift selects the minimum holds that a session has started on one lock.
+type Lift struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// after_token spares the grants up to this token, which the program has received.
+	AfterToken    int64 `protobuf:"varint,2,opt,name=after_token,json=afterToken,proto3" json:"after_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lift) Reset() {
+	*x = Lift{}
+	mi := &file_latchkey_v1_locks_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lift) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lift) ProtoMessage() {}
+
+func (x *Lift) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_locks_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lift.ProtoReflect.Descriptor instead.
+func (*Lift) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *Lift) GetLockKey() string {
+	if x != nil {
+		return x.LockKey
+	}
+	return ""
+}
+
+func (x *Lift) GetAfterToken() int64 {
+	if x != nil {
+		return x.AfterToken
 	}
 	return 0
 }
@@ -2473,7 +2640,7 @@ type CloseSessionResponse struct {
 
 func (x *CloseSessionResponse) Reset() {
 	*x = CloseSessionResponse{}
-	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2652,7 @@ func (x *CloseSessionResponse) String() string {
 func (*CloseSessionResponse) ProtoMessage() {}
 
 func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_latchkey_v1_locks_proto_msgTypes[31]
+	mi := &file_latchkey_v1_locks_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,14 +2665,14 @@ func (x *CloseSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSessionResponse.ProtoReflect.Descriptor instead.
 func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
-	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{31}
+	return file_latchkey_v1_locks_proto_rawDescGZIP(), []int{33}
 }
 
 var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xaa\x04\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x89\x05\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
@@ -2527,7 +2694,10 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x10hold_at_least_ms\x18\x0f \x01(\x03R\rholdAtLeastMs\x12#\n" +
 	"\rdefer_minimum\x18\x10 \x01(\bR\fdeferMinimum\x12\x1f\n" +
 	"\vholder_name\x18\x11 \x01(\tR\n" +
-	"holderName\"\xe4\x02\n" +
+	"holderName\x12\x1b\n" +
+	"\tsole_lock\x18\x12 \x01(\bR\bsoleLock\x12,\n" +
+	"\x0fcandidate_value\x18\x13 \x01(\fH\x00R\x0ecandidateValue\x88\x01\x01B\x12\n" +
+	"\x10_candidate_value\"\xe4\x02\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2600,15 +2770,19 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\rlease_time_ms\x18\x01 \x01(\x03R\vleaseTimeMs\x124\n" +
 	"\x17new_expires_at_epoch_ms\x18\x02 \x01(\x03R\x13newExpiresAtEpochMs\x12\x1d\n" +
 	"\n" +
-	"session_id\x18\x03 \x01(\x03R\tsessionId\"\x8c\x01\n" +
+	"session_id\x18\x03 \x01(\x03R\tsessionId\"\xab\x01\n" +
 	"\x0eReleaseRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\tR\bclientId\x12#\n" +
 	"\rfencing_token\x18\x03 \x01(\x03R\ffencingToken\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"'\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x05 \x01(\x03R\tsessionId\"I\n" +
 	"\x0fReleaseResponse\x12\x14\n" +
-	"\x05holds\x18\x01 \x01(\x05R\x05holds\"Q\n" +
+	"\x05holds\x18\x01 \x01(\x05R\x05holds\x12\x17\n" +
+	"\x04held\x18\x02 \x01(\bH\x00R\x04held\x88\x01\x01B\a\n" +
+	"\x05_held\"Q\n" +
 	"\x0fValidateRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\"y\n" +
@@ -2692,18 +2866,27 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x12OpenSessionRequest\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x19\n" +
-	"\block_key\x18\x03 \x01(\tR\alockKey\"n\n" +
+	"\block_key\x18\x03 \x01(\tR\alockKey\"\x95\x01\n" +
 	"\aSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\x03R\tsessionId\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12-\n" +
-	"\x13expires_at_epoch_ms\x18\x03 \x01(\x03R\x10expiresAtEpochMs\"4\n" +
+	"\x13expires_at_epoch_ms\x18\x03 \x01(\x03R\x10expiresAtEpochMs\x12%\n" +
+	"\x04span\x18\x04 \x01(\v2\x11.latchkey.v1.SpanR\x04span\".\n" +
+	"\x04Span\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\fR\x03end\"4\n" +
 	"\x13RenewSessionRequest\x12\x1d\n" +
 	"\n" +
-	"session_id\x18\x01 \x01(\x03R\tsessionId\"4\n" +
+	"session_id\x18\x01 \x01(\x03R\tsessionId\"[\n" +
 	"\x13CloseSessionRequest\x12\x1d\n" +
 	"\n" +
-	"session_id\x18\x01 \x01(\x03R\tsessionId\"\x16\n" +
+	"session_id\x18\x01 \x01(\x03R\tsessionId\x12%\n" +
+	"\x04lift\x18\x02 \x03(\v2\x11.latchkey.v1.LiftR\x04lift\"B\n" +
+	"\x04Lift\x12\x19\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x1f\n" +
+	"\vafter_token\x18\x02 \x01(\x03R\n" +
+	"afterToken\"\x16\n" +
 	"\x14CloseSessionResponse*7\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\r\n" +
@@ -2739,7 +2922,7 @@ func file_latchkey_v1_locks_proto_rawDescGZIP() []byte {
 }
 
 var file_latchkey_v1_locks_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_latchkey_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_latchkey_v1_locks_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_latchkey_v1_locks_proto_goTypes = []any{
 	(Mode)(0),                    // 0: latchkey.v1.Mode
 	(LockEvent_Kind)(0),          // 1: latchkey.v1.LockEvent.Kind
@@ -2772,9 +2955,11 @@ var file_latchkey_v1_locks_proto_goTypes = []any{
 	(*ForceReleaseResponse)(nil), // 28: latchkey.v1.ForceReleaseResponse
 	(*OpenSessionRequest)(nil),   // 29: latchkey.v1.OpenSessionRequest
 	(*Session)(nil),              // 30: latchkey.v1.Session
-	(*RenewSessionRequest)(nil),  // 31: latchkey.v1.RenewSessionRequest
-	(*CloseSessionRequest)(nil),  // 32: latchkey.v1.CloseSessionRequest
-	(*CloseSessionResponse)(nil), // 33: latchkey.v1.CloseSessionResponse
+	(*Span)(nil),                 // 31: latchkey.v1.Span
+	(*RenewSessionRequest)(nil),  // 32: latchkey.v1.RenewSessionRequest
+	(*CloseSessionRequest)(nil),  // 33: latchkey.v1.CloseSessionRequest
+	(*Lift)(nil),                 // 34: latchkey.v1.Lift
+	(*CloseSessionResponse)(nil), // 35: latchkey.v1.CloseSessionResponse
 }
 var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	0,  // 0: latchkey.v1.AcquireRequest.mode:type_name -> latchkey.v1.Mode
@@ -2794,37 +2979,39 @@ var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	26, // 14: latchkey.v1.WatchResponse.events:type_name -> latchkey.v1.LockEvent
 	1,  // 15: latchkey.v1.LockEvent.kind:type_name -> latchkey.v1.LockEvent.Kind
 	9,  // 16: latchkey.v1.LockEvent.place:type_name -> latchkey.v1.Place
-	2,  // 17: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
-	2,  // 18: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
-	10, // 19: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
-	12, // 20: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
-	14, // 21: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
-	16, // 22: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
-	18, // 23: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
-	24, // 24: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
-	27, // 25: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
-	29, // 26: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
-	31, // 27: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
-	32, // 28: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
-	21, // 29: latchkey.v1.Expiries.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
-	3,  // 30: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
-	6,  // 31: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
-	11, // 32: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
-	13, // 33: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
-	15, // 34: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
-	17, // 35: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
-	19, // 36: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
-	25, // 37: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
-	28, // 38: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
-	30, // 39: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
-	30, // 40: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
-	33, // 41: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
-	22, // 42: latchkey.v1.Expiries.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
-	30, // [30:43] is the sub-list for method output_type
-	17, // [17:30] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	31, // 17: latchkey.v1.Session.span:type_name -> latchkey.v1.Span
+	34, // 18: latchkey.v1.CloseSessionRequest.lift:type_name -> latchkey.v1.Lift
+	2,  // 19: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
+	2,  // 20: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
+	10, // 21: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
+	12, // 22: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
+	14, // 23: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
+	16, // 24: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
+	18, // 25: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
+	24, // 26: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
+	27, // 27: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
+	29, // 28: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
+	32, // 29: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
+	33, // 30: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
+	21, // 31: latchkey.v1.Expiries.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
+	3,  // 32: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
+	6,  // 33: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
+	11, // 34: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
+	13, // 35: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
+	15, // 36: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
+	17, // 37: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
+	19, // 38: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
+	25, // 39: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
+	28, // 40: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
+	30, // 41: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
+	30, // 42: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
+	35, // 43: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
+	22, // 44: latchkey.v1.Expiries.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
+	32, // [32:45] is the sub-list for method output_type
+	19, // [19:32] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_locks_proto_init() }
@@ -2832,11 +3019,13 @@ func file_latchkey_v1_locks_proto_init() {
 	if File_latchkey_v1_locks_proto != nil {
 		return
 	}
+	file_latchkey_v1_locks_proto_msgTypes[0].OneofWrappers = []any{}
 	file_latchkey_v1_locks_proto_msgTypes[4].OneofWrappers = []any{
 		(*AcquireProgress_Position)(nil),
 		(*AcquireProgress_Response)(nil),
 	}
 	file_latchkey_v1_locks_proto_msgTypes[7].OneofWrappers = []any{}
+	file_latchkey_v1_locks_proto_msgTypes[11].OneofWrappers = []any{}
 	file_latchkey_v1_locks_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2844,7 +3033,7 @@ func file_latchkey_v1_locks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_locks_proto_rawDesc), len(file_latchkey_v1_locks_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

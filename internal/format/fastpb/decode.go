@@ -96,6 +96,10 @@ func (d *Decoder) Lock(payload []byte) (*lockcmd.Command, bool) {
 		r.leave(after)
 	}
 	m.Renew, m.Renewed = r.bool(8), uint64(r.int(9))
+	m.SoleLock, m.ReceiptLease, m.ReceiptToken, m.CompareReceipt = r.bool(10), r.int(11), r.int(12), r.bool(13)
+	if r.next(varintTag(9)) { // lockcmd.WithRenewed appends the field
+		m.Renewed = uint64(r.varint())
+	}
 	return m, r.leave(nil)
 }
 

@@ -52,6 +52,10 @@ func (w *writer) lock(m *lockcmd.Command) {
 	w.packed(7, m.Revokes)
 	w.bool(8, m.Renew)
 	w.int(9, int64(m.Renewed))
+	w.bool(10, m.SoleLock)
+	w.int(11, m.ReceiptLease)
+	w.int(12, m.ReceiptToken)
+	w.bool(13, m.CompareReceipt)
 }
 
 func (w *writer) check(m *lockcmd.Check) {

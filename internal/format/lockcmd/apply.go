@@ -25,6 +25,9 @@ type State interface {
 	Grant(l *Lease) error
 	Resize(l *Lease) error
 	Revoke(id int64) error
+	// Receipt and SetReceipt are those of lease.Table.
+	Receipt(id int64) int64
+	SetReceipt(id, token int64) error
 }
 
 // LeaseInfo is what a command needs to know about a lease.
@@ -49,6 +52,10 @@ type Applier struct {
 // Apply evaluates the command's conditions and, if they hold, makes its changes. The caller sets the
 // result's header. If want is false nobody reads the result, and an optional Check is skipped.
 func (a *Applier) Apply(s State, c *Command, want bool) (Result, error) {
+	if c.OnlyReceipt() {
+		status, err := c.applyReceipt(s)
+		return Result{Status: status}, err
+	}
 	current := s.Get(c.GetKey())
 	if current.GetModRevision() != c.GetModRevision() {
 		return Result{Status: Stale}, nil
@@ -62,6 +69,11 @@ func (a *Applier) Apply(s State, c *Command, want bool) (Result, error) {
 			return Result{}, err
 		}
 	}
+	if id := c.SoleLease(); id != 0 {
+		if info, owned := s.Lease(id); !owned || info.Pinned || info.Keys > 0 {
+			return Result{Status: Busy}, nil
+		}
+	}
 	if check := c.GetCheck(); check != nil && (want || check.GetRequired()) {
 		var err error
 		if r.Clear, err = a.passes(s, check, keys.Directory(c.GetKey()), current); err != nil {
@@ -71,7 +83,29 @@ func (a *Applier) Apply(s State, c *Command, want bool) (Result, error) {
 			return Result{Status: Blocked}, nil
 		}
 	}
+	if c.GetReceiptToken() != 0 {
+		if status, err := c.applyReceipt(s); err != nil || status != Applied {
+			return Result{Status: status}, err
+		}
+	}
 	return r, a.change(s, c)
+}
+
+// applyReceipt stores or compares the command's receipt.
+func (c *Command) applyReceipt(s State) (Status, error) {
+	id, token := c.GetReceiptLease(), c.GetReceiptToken()
+	switch _, owned := s.Lease(id); {
+	case !owned:
+		return NoLease, nil
+	case c.GetCompareReceipt() && s.Receipt(id) == token:
+		return SameReceipt, nil
+	case c.GetCompareReceipt():
+		return OtherReceipt, nil
+	case s.Receipt(id) >= token: // the command is late
+		return Applied, nil
+	default:
+		return Applied, s.SetReceipt(id, token)
+	}
 }
 
 func (c *Command) checkLeases(s State) Status {

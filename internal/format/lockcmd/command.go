@@ -25,6 +25,13 @@ const (
 	NotResizable
 	// Unsupported means that the command was not proposed, because its keys and leases lie on several shards.
 	Unsupported
+	// Busy means that the lease of a command with SoleLock has a key, or belongs to another shard.
+	Busy
+	// NoLease means that the shard does not own the lease of the command's receipt.
+	NoLease
+	// SameReceipt and OtherReceipt are the outcomes of CompareReceipt. A lease without a receipt gives the latter.
+	SameReceipt
+	OtherReceipt
 )
 
 // Result is the response to a command.
@@ -46,6 +53,17 @@ func (c *Command) Queue() keys.Span {
 	return keys.Span{Start: dir, End: keys.PrefixEnd(dir)}
 }
 
+// OnlyReceipt reports whether the command concerns a lease's receipt and no key.
+func (c *Command) OnlyReceipt() bool { return c.GetReceiptToken() != 0 && len(c.GetOps()) == 0 }
+
+// SoleLease returns the lease that must have no key, or 0.
+func (c *Command) SoleLease() int64 {
+	if !c.GetSoleLock() || len(c.GetOps()) == 0 {
+		return 0
+	}
+	return c.GetOps()[0].GetLease()
+}
+
 // Txn returns the command's condition on its key and its writes as a transaction.
 func (c *Command) Txn() *pb.TxnRequest {
 	return &pb.TxnRequest{
@@ -61,6 +79,9 @@ func (c *Command) Writes() []*pb.RequestOp { return new(writes).of(c.GetOps()) }
 
 // AppendSpans appends the keys that the command reads and writes to lists that the caller can reuse.
 func (c *Command) AppendSpans(reads, writes []keys.Span) (_, _ []keys.Span) {
+	if c.OnlyReceipt() {
+		return reads, writes
+	}
 	for _, op := range c.GetOps() {
 		writes = append(writes, keys.Point(op.GetKey()))
 	}

@@ -39,9 +39,19 @@ type Command struct {
 	// renew asks the leader to renew the lease of a new entry.
 	Renew bool `protobuf:"varint,8,opt,name=renew,proto3" json:"renew,omitempty"`
 	// renewed is the incarnation of that lease if the leader has renewed it. Only the leader sets it.
-	Renewed       uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Renewed uint64 `protobuf:"varint,9,opt,name=renewed,proto3" json:"renewed,omitempty"`
+	// The remaining fields need cluster version 18.
+	// sole_lock refuses a new entry unless this shard owns its lease, and that has no key on any shard.
+	SoleLock bool `protobuf:"varint,10,opt,name=sole_lock,json=soleLock,proto3" json:"sole_lock,omitempty"`
+	// receipt_token becomes the receipt of receipt_lease, unless that has a higher one. The command is
+	// refused if this shard does not own the lease. Without ops, it goes to the lease's shard, and its
+	// key serves only to check the caller's permission.
+	ReceiptLease int64 `protobuf:"varint,11,opt,name=receipt_lease,json=receiptLease,proto3" json:"receipt_lease,omitempty"`
+	ReceiptToken int64 `protobuf:"varint,12,opt,name=receipt_token,json=receiptToken,proto3" json:"receipt_token,omitempty"`
+	// compare_receipt makes a command without ops compare the receipt instead of storing it.
+	CompareReceipt bool `protobuf:"varint,13,opt,name=compare_receipt,json=compareReceipt,proto3" json:"compare_receipt,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -135,6 +145,34 @@ func (x *Command) GetRenewed() uint64 {
 		return x.Renewed
 	}
 	return 0
+}
+
+func (x *Command) GetSoleLock() bool {
+	if x != nil {
+		return x.SoleLock
+	}
+	return false
+}
+
+func (x *Command) GetReceiptLease() int64 {
+	if x != nil {
+		return x.ReceiptLease
+	}
+	return 0
+}
+
+func (x *Command) GetReceiptToken() int64 {
+	if x != nil {
+		return x.ReceiptToken
+	}
+	return 0
+}
+
+func (x *Command) GetCompareReceipt() bool {
+	if x != nil {
+		return x.CompareReceipt
+	}
+	return false
 }
 
 // Check asks whether an entry ahead of the command's key blocks it.
@@ -390,7 +428,7 @@ var File_format_lockcmd_command_proto protoreflect.FileDescriptor
 
 const file_format_lockcmd_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1cformat/lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xe7\x02\n" +
+	"\x1cformat/lockcmd/command.proto\x12\x19latchkey.internal.lockcmd\"\xf7\x03\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12!\n" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x126\n" +
@@ -400,7 +438,12 @@ const file_format_lockcmd_command_proto_rawDesc = "" +
 	"\x03ops\x18\x06 \x03(\v2\x1d.latchkey.internal.lockcmd.OpR\x03ops\x12\x18\n" +
 	"\arevokes\x18\a \x03(\x03R\arevokes\x12\x14\n" +
 	"\x05renew\x18\b \x01(\bR\x05renew\x12\x18\n" +
-	"\arenewed\x18\t \x01(\x04R\arenewed\"\x81\x01\n" +
+	"\arenewed\x18\t \x01(\x04R\arenewed\x12\x1b\n" +
+	"\tsole_lock\x18\n" +
+	" \x01(\bR\bsoleLock\x12#\n" +
+	"\rreceipt_lease\x18\v \x01(\x03R\freceiptLease\x12#\n" +
+	"\rreceipt_token\x18\f \x01(\x03R\freceiptToken\x12'\n" +
+	"\x0fcompare_receipt\x18\r \x01(\bR\x0ecompareReceipt\"\x81\x01\n" +
 	"\x05Check\x12\x1a\n" +
 	"\brequired\x18\x01 \x01(\bR\brequired\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x16\n" +

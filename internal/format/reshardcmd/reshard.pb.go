@@ -393,8 +393,10 @@ type Lease struct {
 	Ttl        int64 `protobuf:"varint,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	AgingNanos int64 `protobuf:"varint,5,opt,name=aging_nanos,json=agingNanos,proto3" json:"aging_nanos,omitempty"`
 	// The lease has expired, and none of its keys is deleted yet.
-	Expired       bool     `protobuf:"varint,6,opt,name=expired,proto3" json:"expired,omitempty"`
-	Registered    []uint64 `protobuf:"varint,7,rep,packed,name=registered,proto3" json:"registered,omitempty"`
+	Expired    bool     `protobuf:"varint,6,opt,name=expired,proto3" json:"expired,omitempty"`
+	Registered []uint64 `protobuf:"varint,7,rep,packed,name=registered,proto3" json:"registered,omitempty"`
+	// The token of the session's last released lock. It needs cluster version 18.
+	Receipt       int64 `protobuf:"varint,8,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,6 +478,13 @@ func (x *Lease) GetRegistered() []uint64 {
 		return x.Registered
 	}
 	return nil
+}
+
+func (x *Lease) GetReceipt() int64 {
+	if x != nil {
+		return x.Receipt
+	}
+	return 0
 }
 
 // Seal completes a target with the counters of its frozen sources.
@@ -1057,7 +1066,7 @@ const file_format_reshardcmd_reshard_proto_rawDesc = "" +
 	"\aversion\x18\x06 \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\a \x01(\x03R\x05lease\x12\x18\n" +
 	"\adeleted\x18\b \x01(\bR\adeleted\x12\x1c\n" +
-	"\tcompacted\x18\t \x01(\bR\tcompacted\"\xbe\x01\n" +
+	"\tcompacted\x18\t \x01(\bR\tcompacted\"\xd8\x01\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x03R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x16\n" +
@@ -1068,7 +1077,8 @@ const file_format_reshardcmd_reshard_proto_rawDesc = "" +
 	"\aexpired\x18\x06 \x01(\bR\aexpired\x12\x1e\n" +
 	"\n" +
 	"registered\x18\a \x03(\x04R\n" +
-	"registered\"\xc8\x01\n" +
+	"registered\x12\x18\n" +
+	"\areceipt\x18\b \x01(\x03R\areceipt\"\xc8\x01\n" +
 	"\x04Seal\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x1c\n" +
 	"\tcompacted\x18\x02 \x01(\x03R\tcompacted\x12\x12\n" +

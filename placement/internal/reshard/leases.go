@@ -41,6 +41,7 @@ func (c *copier) leaseCopies(state *system.State, id int64) ([]*reshardcmd.Lease
 			}
 			record = &reshardcmd.Lease{
 				Id: id, Incarnation: rec.Incarnation, Ttl: rec.TTL, AgingNanos: int64(rec.Checkpoint), Expired: rec.Ending,
+				Receipt:    table.Receipt(id),
 				Registered: slices.DeleteFunc(registered, func(shardID uint64) bool { return slices.Contains(c.w.plan.Sources, shardID) }),
 			}
 		}
