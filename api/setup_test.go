@@ -10,6 +10,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/keyspace"
@@ -66,11 +67,13 @@ func (r routes) ShardsOfRange(key, _ []byte) []uint64 {
 	return []uint64{r.ofRange(key)}
 }
 
-func (r routes) NodeForKey([]byte, string) (node uint64, start, end []byte) {
+func (routes) SpanOfKey([]byte) keys.Span { return keys.Span{} }
+
+func (r routes) NodeForKey([]byte, string) (node uint64) {
 	if r.panics {
 		panic("no map")
 	}
-	return 0, nil, nil
+	return 0
 }
 
 func (r routes) Stranded(ctx context.Context, _ uint64) bool {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/invariant"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 )
 
 func openDB(tb testing.TB, fs vfs.FS) *pebble.DB {
@@ -302,4 +303,37 @@ func TestTableReadersBesideApply(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
+}
+
+func TestReceiptLastsAsLongAsItsLease(t *testing.T) {
+	db := openDB(t, vfs.NewMem())
+	table, copied := openTable(t, db, "a/"), openTable(t, db, "b/")
+	apply(t, db, func(b *pebble.Batch) { mustGrant(t, table, b, 1, 10) })
+	changes := table.Track()
+	changes.Take()
+	apply(t, db, func(b *pebble.Batch) {
+		if err := errors.Join(table.SetReceipt(b, 1, 77), copied.Import(b, &reshardcmd.Lease{Id: 1, Incarnation: 1, Ttl: 10, Receipt: 77})); err != nil {
+			t.Fatal(err)
+		}
+		if err := table.SetReceipt(b, 2, 77); !errors.Is(err, ErrNotFound) {
+			t.Errorf("a receipt without a lease: %v", err)
+		}
+	})
+	if changed := changes.Take(); len(changed) != 1 {
+		t.Errorf("a copy would send the leases %v again", changed)
+	}
+	for _, prefix := range []string{"a/", "b/"} {
+		if got := openTable(t, db, prefix).Receipt(1); got != 77 {
+			t.Errorf("%s has the receipt %d after reopening", prefix, got)
+		}
+	}
+	apply(t, db, func(b *pebble.Batch) {
+		if _, err := table.Revoke(b, 1); err != nil {
+			t.Fatal(err)
+		}
+		mustGrant(t, table, b, 1, 10)
+	})
+	if got := table.Receipt(1) + openTable(t, db, "a/").Receipt(1); got != 0 {
+		t.Errorf("a new lease has inherited the receipt %d", got)
+	}
 }

@@ -140,7 +140,7 @@ func (quietCluster) Alarms() []*pb.AlarmMember { return nil }
 func (quietCluster) Suspect() bool             { return false }
 
 func (c quietCluster) State() *system.State {
-	return &system.State{Cluster: system.ClusterRecord{FirstRevision: c.floor.Load()}}
+	return &system.State{Cluster: system.ClusterRecord{FirstRevision: c.floor.Load(), Version: system.Version}}
 }
 
 type idleCompactor struct{ keyspace.Compactor }

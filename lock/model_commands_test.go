@@ -128,3 +128,13 @@ func (m shardState) Revoke(id int64) error {
 	delete(m.ttls, id)
 	return nil
 }
+
+func (m shardState) Receipt(id int64) int64 { return m.receipts[id] }
+
+func (m shardState) SetReceipt(id, token int64) error {
+	if m.receipts == nil {
+		m.receipts = make(map[int64]int64)
+	}
+	m.receipts[id] = token
+	return nil
+}

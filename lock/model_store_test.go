@@ -21,6 +21,7 @@ import (
 // memory is a linearizable Keyspace for the model check. Every call that would cross the network
 // waits for the scheduler.
 type memory struct {
+	receipts map[int64]int64
 	Keyspace // the calls that the scenarios do not need
 
 	run *schedule
@@ -216,6 +217,7 @@ func (m *memory) Divided(_, _ []byte) bool { return m.divided }
 func (*memory) LeaseNear([]byte) int64 { return lockcmd.DrawLease(0, math.MaxUint64) }
 func (*memory) MinTTL() int64          { return 1 }
 func (*memory) TokenFloor() int64      { return 0 }
+func (*memory) ReusesSessions() bool   { return true }
 
 // withoutUsers is a router whose auth state has never changed.
 type withoutUsers struct{ keyspace.Router }

@@ -123,6 +123,8 @@ func TestToStatus(t *testing.T) {
 		{lock.ErrNoSession, codes.FailedPrecondition, "latchkey: there is no such session"},
 		{keyspace.ErrInherited, codes.FailedPrecondition, "latchkey: the session's queue entry predates a restore; release the lock or close the session, and retry"},
 		{lock.ErrOtherMode, codes.FailedPrecondition, "latchkey: the client already holds or awaits this lock with a different mode, permits or of"},
+		{lock.ErrSessionBusy, codes.FailedPrecondition, "latchkey: the session has another lock, or is not on this lock's shard; close it and use a new session"},
+		{lock.ErrUpgrading, codes.Unavailable, "latchkey: the cluster version is too low to reuse a session; finish the upgrade of all nodes"},
 		{lock.ErrOtherClient, codes.FailedPrecondition, "latchkey: the session already holds or awaits this lock for another client; send the same client_id to reenter, or use another session_id"},
 		{lock.ErrLost, codes.FailedPrecondition, "latchkey: the client's queue entry was deleted or its lease ended"},
 		{errors.New("disk on fire"), codes.Unknown, "disk on fire"},

@@ -65,7 +65,8 @@ func decodeObjects(name string, array json.RawMessage, into reflect.Value) error
 	if json.Unmarshal(array, &objects) != nil || slices.ContainsFunc(objects, func(o json.RawMessage) bool { return o[0] != '{' }) {
 		return &lock.FieldError{Field: name, Reason: "must be an array of objects"}
 	}
-	into.Set(reflect.MakeSlice(into.Type(), len(objects), len(objects)))
+	into.Grow(len(objects))
+	into.SetLen(len(objects))
 	for i, object := range objects {
 		if err := decodeRequest(object, into.Index(i).Addr().Interface()); err != nil {
 			return err

@@ -35,8 +35,8 @@ type renewalResultsJSON struct {
 
 // renewalResultJSON is the response that a single call would get.
 type renewalResultJSON struct {
-	Status int `json:"status"`
-	Body   any `json:"body"`
+	Status int32 `json:"status"`
+	Body   any   `json:"body"`
 }
 
 // renewMany runs renewals concurrently. Each is a call of its own, with the usual permissions, budgets and metrics.
@@ -69,19 +69,20 @@ func (h *Handler) renewMany(ctx context.Context, r *renewalsJSON) (int, any, err
 	return http.StatusOK, renewalResultsJSON{results}, nil
 }
 
-func (h *Handler) renewOne(ctx context.Context, r *renewalJSON) (result renewalResultJSON) {
+func (h *Handler) renewOne(ctx context.Context, r *renewalJSON) renewalResultJSON {
+	var body any
 	var err error
 	switch {
 	case r.SessionID == "":
-		result.Status, result.Body, err = h.renew(ctx, &renewJSON{LockKey: r.LockKey, ClientID: r.ClientID, FencingToken: r.FencingToken})
+		_, body, err = h.renew(ctx, &renewJSON{LockKey: r.LockKey, ClientID: r.ClientID, FencingToken: r.FencingToken})
 	case *r == renewalJSON{SessionID: r.SessionID}:
-		result.Status, result.Body, err = h.renewSession(ctx, &sessionIDJSON{r.SessionID})
+		_, body, err = h.renewSession(ctx, &sessionIDJSON{r.SessionID})
 	default:
 		err = &lock.FieldError{Field: "session_id", Reason: "cannot be combined with the fields of a lock"}
 	}
 	if err != nil {
 		err = apierr.LockStatus(err)
-		return renewalResultJSON{apierr.HTTPStatus(err), errorOf(err)}
+		return renewalResultJSON{int32(apierr.HTTPStatus(err)), errorOf(err)}
 	}
-	return result
+	return renewalResultJSON{http.StatusOK, body}
 }

@@ -643,7 +643,7 @@ components:
       type: object
       description: The response that a single call would get.
       properties:
-        status: {type: integer, format: int64}
+        status: {type: integer, format: int32}
         body: {oneOf: [{$ref: '#/components/schemas/Session'}, {$ref: '#/components/schemas/Renewed'}, {$ref: '#/components/schemas/Error'}]}
     Closed:
       type: object
