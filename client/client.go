@@ -37,6 +37,7 @@ type Client struct {
 	// pollers counts the callers in awaitPoll.
 	pollers atomic.Int64
 	lifts   lifts
+	idle    idleLeases
 	// open ends with ErrClosed when Close calls markClosed.
 	open       context.Context //nolint:containedctx // the client's lifetime
 	markClosed context.CancelCauseFunc

@@ -138,7 +138,15 @@ func (s *Session) Close(ctx context.Context) error {
 }
 
 func (s *Session) closeNow(ctx context.Context) error {
-	r := s.startRevoking(context.WithoutCancel(ctx))
+	return s.awaitRevocation(ctx, s.startRevoking(context.WithoutCancel(ctx)))
+}
+
+func (s *Session) awaitRevocation(ctx context.Context, r *revocation) error {
+	select {
+	case <-r.done:
+		return r.err
+	default:
+	}
 	ctx, cancel := s.withGrace(ctx)
 	defer cancel()
 	select {
@@ -152,8 +160,10 @@ func (s *Session) closeNow(ctx context.Context) error {
 // discard closes a session that has no grant, in the background. After an error, the lease expires.
 func (s *Session) discard() { s.startRevoking(context.Background()) }
 
-// revocation is an attempt to revoke a session's lease. The attempt ends by cleanupDeadline.
+// revocation is an attempt to revoke a session's lease.
 type revocation struct {
+	// deadline ends the attempt.
+	deadline time.Time
 	// lift also deletes the hold keys that are in doubt. It is nil if there are none.
 	lift *lift
 	// done is closed after err is set.
@@ -174,15 +184,23 @@ func (r *revocation) failed() bool {
 func (s *Session) startRevoking(ctx context.Context) *revocation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed = true
+	s.endLocked()
+	return s.startRevokingLocked(ctx)
+}
+
+func (s *Session) endLocked() {
+	s.closed, s.closing = true, true
 	for _, sl := range s.slots {
 		if sl.grant != nil {
 			sl.grant.bounds.stopLimit()
 		}
 	}
 	s.life.end(ErrClosed)
+}
+
+func (s *Session) startRevokingLocked(ctx context.Context) *revocation {
 	if lift := s.liftLocked(); s.revocation == nil || s.revocation.failed() || s.revocation.lift != lift {
-		s.revocation = &revocation{lift: lift, done: make(chan struct{})}
+		s.revocation = &revocation{deadline: s.cleanupDeadline(), lift: lift, done: make(chan struct{})}
 		go s.revocation.run(ctx, s)
 	}
 	return s.revocation
@@ -191,7 +209,7 @@ func (s *Session) startRevoking(ctx context.Context) *revocation {
 func (r *revocation) run(ctx context.Context, s *Session) {
 	defer close(r.done)
 	s.running.Wait()
-	limited, cancel := context.WithDeadline(ctx, s.cleanupDeadline())
+	limited, cancel := context.WithDeadline(ctx, r.deadline)
 	defer cancel()
 	if r.lift == nil {
 		r.err = s.revoke(limited)

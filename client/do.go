@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/status"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/fence"
 )
 
@@ -41,7 +45,7 @@ func (g *Grant) do(ctx context.Context, work func(context.Context, fence.Token) 
 	return err
 }
 
-// Acquire is like Session.Acquire on a new session that ends with the grant. If that session expires during the wait,
+// Acquire is like Session.Acquire on a session that has no other lock, and that the client manages. If that session expires during the wait,
 // Acquire queues again with another. While the cluster is unavailable, it retries until ctx ends.
 //
 // If the deadline of ctx passes while the lock is busy, Acquire returns the cause of ctx. If the cluster has not
@@ -68,24 +72,62 @@ func (c *Client) acquire(ctx context.Context, name string, wait bool, opts []Opt
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	for {
-		s, err := c.openFor(ctx, cmp.Or(o.ttl, c.ttl), name, wait)
+	// A late copy of an acquire with a minimum could block the lock for longer than a TTL, unless its session is closed.
+	for reuse := o.hold.least == 0; ; {
+		s, err := c.sessionFor(ctx, cmp.Or(o.ttl, c.ttl), name, wait, reuse)
 		if err != nil {
 			return nil, unavailableIfTimeout(ctx, cmp.Or(context.Cause(ctx), err))
 		}
-		s.single = true
 		g, err := s.acquireOrExplain(ctx, name, wait, opts)
 		if err == nil {
 			return g, nil
 		}
-		s.discard()
-		if !leaseEnded(err) {
+		if errors.Is(err, ErrNotAcquired) {
+			s.retire(ctx, nil)
 			return nil, err
 		}
-		if err := sleep(ctx, retryPause); err != nil {
-			return nil, unavailableIfTimeout(ctx, err)
+		s.discard()
+		switch reason := reasonOf(err); {
+		case reason == latchkeyv1.ReasonSessionBusy:
+			reuse = false
+		case reason == latchkeyv1.ReasonSessionNotFound && s.reused: // someone has revoked the idle lease
+		case !leaseEnded(err):
+			return nil, err
+		default:
+			if err := sleep(ctx, retryPause); err != nil {
+				return nil, unavailableIfTimeout(ctx, err)
+			}
 		}
 	}
+}
+
+// sessionFor returns a session for one lock. If reuse is set, it prefers an idle lease, and lets a new one become idle.
+func (c *Client) sessionFor(ctx context.Context, ttl time.Duration, name string, wait, reuse bool) (s *Session, err error) {
+	var idle sessionLease
+	found := reuse && !c.plain.Load()
+	if found {
+		idle, found = c.idle.take(name, ttl, c.clock())
+	}
+	if !found {
+		s, err = c.openFor(ctx, ttl, name, wait)
+	} else if err = c.conns.cluster.Admit(ctx, "", 0); err == nil {
+		s, err = c.newSession(idle)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.single, s.sole = true, reuse && s.kind != nil
+	return s, nil
+}
+
+// reasonOf returns the reason in the details of a server's error, or "".
+func reasonOf(err error) string {
+	for _, detail := range status.Convert(err).Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok {
+			return info.GetReason()
+		}
+	}
+	return ""
 }
 
 // leaseEnded reports whether a call that failed with err may succeed on a new session.

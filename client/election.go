@@ -3,9 +3,12 @@ package client
 import (
 	"context"
 	"fmt"
+	"unicode/utf8"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
@@ -18,9 +21,26 @@ func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant,
 
 func (s *Session) campaign(ctx context.Context, election, value string) (*Grant, error) {
 	return s.acquireBy(ctx, election, true, func(sc *scope, sl *slot) (place, error) {
-		return line{slot: sl, election: true}.acquire(sc.context(), value, true)
+		l := line{slot: sl, election: true}
+		// Only a server that offers to reuse sessions takes candidates in its lock service.
+		if s.kind == nil || len(value) > maxCandidateValue || !utf8.ValidString(election) {
+			return l.acquire(sc.context(), value, true)
+		}
+		p, _, err := l.ask(sc, &latchkeyv1.AcquireRequest{
+			LockKey: election, SessionId: int64(s.id), CandidateValue: []byte(value), BlockTimeMs: maxBlock.Milliseconds(), SkipRenewal: true,
+		})
+		switch reasonOf(err) {
+		case latchkeyv1.ReasonEntryLost:
+			err = ErrTaken
+		case latchkeyv1.ReasonSessionNotFound:
+			err = rpctypes.ErrLeaseNotFound
+		}
+		return p, err
 	})
 }
+
+// maxCandidateValue is the longest value that a candidate sends on a lock stream, whose batches are small.
+const maxCandidateValue = 4096
 
 // Proclaim changes the leader's value without a new election. If the leadership has ended, it returns
 // the same error as Lost. For a shared lock or a part of a semaphore it returns ErrOption.

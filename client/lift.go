@@ -3,30 +3,29 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
-	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/internal/client/hedge"
 )
 
 const (
 	// maxLifts is the number of pending lifts at which a client stops asking for minimums.
 	maxLifts = 10_000
+	// maxLiftsPerCall is the server's limit.
+	maxLiftsPerCall = 64
 	// liftPause is the delay after an attempt that has failed, for example because of an outdated password.
 	liftPause = 3 * time.Second
 )
 
 var errTooManyLifts = fmt.Errorf("%w: the minimum holds of %d failed acquires have yet to be lifted", ErrUnavailable, maxLifts)
 
-// lift revokes the lease of an ended session, and then deletes the hold keys that no caller has received. It outlasts
+// lift closes an ended session, and has the server delete the hold keys that no caller has received. It outlasts
 // an outage of any length, as those keys do. See docs/design/clients.md#minimum-hold.
 type lift struct {
 	s     *Session
@@ -70,10 +69,7 @@ func (l *lift) attempt(ctx context.Context) error {
 	if l.finished.Load() {
 		return nil
 	}
-	err := l.s.revoke(ctx) // no further hold key can start afterwards
-	if err == nil {
-		err = each(l.slots, func(sl *slot) error { return sl.liftMinimums(ctx) })
-	}
+	err := each(slices.Collect(slices.Chunk(l.slots, maxLiftsPerCall)), func(slots []*slot) error { return l.s.closeLifting(ctx, slots) })
 	if err == nil {
 		l.finish()
 		return nil
@@ -111,20 +107,17 @@ func (l *lift) finish() {
 	}
 }
 
-// liftMinimums deletes the hold keys of undelivered tokens. A user without permission cannot have started one.
-func (sl *slot) liftMinimums(ctx context.Context) error {
-	resp, err := sl.s.c.read(ctx, sl.key+"-hold-", clientv3.WithPrefix())
-	if errors.Is(err, rpctypes.ErrPermissionDenied) {
-		return nil
+// closeLifting closes the session, and ends the minimums of the slots' undelivered tokens.
+func (s *Session) closeLifting(ctx context.Context, slots []*slot) error {
+	r := &latchkeyv1.CloseSessionRequest{SessionId: int64(s.id)}
+	for _, sl := range slots {
+		r.Lift = append(r.Lift, &latchkeyv1.Lift{LockKey: sl.name, AfterToken: sl.delivered.Load()})
 	}
-	if err != nil {
-		return err
-	}
-	for _, kv := range resp.Kvs {
-		if queue.IsEntry(sl.name+"/", kv) && queue.EntryOf(kv).Auxiliary && sl.undelivered(kv.CreateRevision) {
-			err = errors.Join(err, sl.s.c.removeBy(ctx, string(kv.Key), kv.CreateRevision, time.Time{}))
-		}
-	}
+	locks := latchkeyv1.NewLocksClient(&request{c: s.c})
+	_, err := hedge.Do(ctx, &s.c.conns.pacer, func(ctx context.Context) (*latchkeyv1.CloseSessionResponse, error) {
+		resp, err := locks.CloseSession(ctx, r)
+		return resp, s.c.conns.retryForeign(err)
+	})
 	return err
 }
 

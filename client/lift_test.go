@@ -20,7 +20,7 @@ func TestRetryFailsUntilItsOwnMinimumIsLifted(t *testing.T) {
 	t.Parallel()
 	var failing atomic.Bool
 	failCleanup := func(ctx context.Context, method string, req, resp any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if failing.Load() && strings.HasSuffix(method, "/LeaseRevoke") {
+		if failing.Load() && strings.HasSuffix(method, "/CloseSession") {
 			return io.EOF
 		}
 		return invoke(ctx, method, req, resp, cc, opts...)

@@ -16,6 +16,7 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/client/internal/login"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
 // MinTTL is the shortest session TTL. Servers grant leases in whole seconds.
@@ -46,11 +47,31 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 	if err != nil {
 		return nil, cmp.Or(context.Cause(c.open), context.Cause(c.conns.alive), err)
 	}
-	s := &Session{
-		c: c, id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second,
-		slots: make(map[string]*slot),
+	l := sessionLease{id: resp.ID, ttl: time.Duration(resp.TTL) * time.Second, renewed: resp.sent}
+	if resp.span != nil {
+		l.kind = &sessionKind{span: leaderhint.Span{Start: string(resp.span.GetStart()), End: string(resp.span.GetEnd())}, asked: ttl}
 	}
-	s.life = newLifetime(c.conns.suspend, resp.sent, s.ttl)
+	return c.newSession(l)
+}
+
+// sessionLease is the lease of a session that is about to start.
+type sessionLease struct {
+	id  clientv3.LeaseID
+	ttl time.Duration
+	// renewed is when the request that last granted or renewed the lease was sent, by the client's clock.
+	renewed time.Duration
+	// kind is nil unless the lease is reusable.
+	kind *sessionKind
+	// node is the member that serves the lease's shard, or 0.
+	node   uint64
+	reused bool
+}
+
+// newSession starts to renew a lease.
+func (c *Client) newSession(l sessionLease) (*Session, error) {
+	s := &Session{c: c, id: l.id, ttl: l.ttl, kind: l.kind, reused: l.reused, slots: make(map[string]*slot)}
+	s.leader.Store(l.node)
+	s.life = newLifetime(c.conns.suspend, l.renewed, s.ttl)
 	s.notice = held{Context: s.life.Context, life: s.life}.child()
 	s.acquiring = s.notice.child()
 	if !c.adopt(s) {
@@ -69,6 +90,8 @@ type granted struct {
 	sent time.Duration
 	// cluster is the one that the response has named, or "".
 	cluster string
+	// span is nil unless the server lets the client reuse the lease.
+	span *latchkeyv1.Span
 }
 
 func (g granted) usable(now time.Duration) bool {
@@ -84,7 +107,7 @@ func (c *Client) grantInOneCluster(ctx context.Context, ttl time.Duration, name 
 			attempt := &opening{request: r}
 			lease.sent = c.clock()
 			lease.LeaseGrantResponse, err = c.grant(ctx, attempt, int64((ttl-1)/time.Second)+1, name)
-			lease.cluster = clusterOf(attempt.header)
+			lease.cluster, lease.span = clusterOf(attempt.header), attempt.span
 			if err == nil && !lease.usable(c.clock()) {
 				err = context.DeadlineExceeded
 			}
@@ -107,8 +130,9 @@ func (c *Client) grantInOneCluster(ctx context.Context, ttl time.Duration, name 
 type opening struct {
 	*request
 
-	// header is that of the last response.
+	// header and span are those of the last response.
 	header metadata.MD
+	span   *latchkeyv1.Span
 }
 
 // anyCluster is the option of a call that need not go to the trusted cluster, and whose response names its cluster.
@@ -124,6 +148,7 @@ func (c *Client) grant(ctx context.Context, conn *opening, ttl int64, name strin
 	if name != "" && utf8.ValidString(name) && !c.plain.Load() && c.keysAreLiteral() {
 		resp, err := latchkeyv1.NewLocksClient(conn).OpenSession(ctx, &latchkeyv1.OpenSessionRequest{TtlMs: ttl * 1000, LockKey: name})
 		if err == nil {
+			conn.span = resp.GetSpan()
 			return &clientv3.LeaseGrantResponse{ID: clientv3.LeaseID(resp.SessionId), TTL: resp.TtlMs / 1000}, nil
 		}
 		if status.Code(err) != codes.Unimplemented {

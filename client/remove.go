@@ -38,21 +38,10 @@ func (sl *slot) removeEntry(ctx context.Context, entry *mvccpb.KeyValue) error {
 // removeBy deletes a key if it still has the given create revision, so a delayed duplicate does nothing. It gives up at a
 // deadline unless that is zero. A prompt removal needs no timer.
 func (c *Client) removeBy(ctx context.Context, key string, created int64, deadline time.Time) error {
-	r, patience := &request{c: c}, time.Duration(math.MaxInt64)
-	if !deadline.IsZero() {
-		patience = time.Until(deadline)
-	}
-	var pause time.Duration
-	if !c.wrapped() && ctx.Err() == nil {
-		entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
-		first := r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
-		if first != nil && first.AwaitAbout(ctx, patience) {
-			if _, err := first.result(); err == nil {
-				return nil
-			} else if hedge.Overloaded(err) {
-				pause = hedge.RetryPause(new(timing.Backoff), err)
-			}
-		}
+	r := &request{c: c}
+	removed, pause := c.removeOnStream(ctx, r, key, created, deadline)
+	if removed {
+		return nil
 	}
 	if !deadline.IsZero() {
 		var cancel context.CancelFunc
@@ -67,4 +56,25 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 		return kv.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", created)).Then(clientv3.OpDelete(key)).Commit()
 	})
 	return err
+}
+
+// removeOnStream is the first attempt of removeBy. If an overloaded node has refused it, it returns the pause before the next.
+func (c *Client) removeOnStream(ctx context.Context, r *request, key string, created int64, deadline time.Time) (removed bool, pause time.Duration) {
+	if c.wrapped() || ctx.Err() != nil {
+		return false, 0
+	}
+	patience := time.Duration(math.MaxInt64)
+	if !deadline.IsZero() {
+		patience = time.Until(deadline)
+	}
+	entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
+	first := r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
+	if first == nil || !first.AwaitAbout(ctx, patience) {
+		return false, 0
+	}
+	_, err := first.result()
+	if hedge.Overloaded(err) {
+		pause = hedge.RetryPause(new(timing.Backoff), err)
+	}
+	return err == nil, pause
 }

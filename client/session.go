@@ -22,8 +22,13 @@ type Session struct {
 	ttl time.Duration
 	// stopTime is the argument of SetStopTime, in nanoseconds.
 	stopTime atomic.Int64
-	// single is set before the first acquire if the session ends with its only grant.
-	single bool
+	// kind is nil unless the server lets the client reuse the lease.
+	kind *sessionKind
+	// reused is set if the lease has served an earlier session.
+	reused bool
+	// single is set before the first acquire if the session ends with its only grant. sole is also set then if the lease
+	// can serve another session afterwards.
+	single, sole bool
 	// life ends before the lease can have ended.
 	life *lifetime
 	// notice tells the program to stop. It ends with life, or when the client is closed.
@@ -44,6 +49,8 @@ type Session struct {
 	closed bool
 	// closing is set when a close begins or life has ended. The session then makes no grant. Protected by mu.
 	closing bool
+	// doubted is set once a late or duplicate request may create a queue entry. Protected by mu.
+	doubted bool
 	// block is the work under the grant of a single session, or nil. Protected by mu.
 	block *block
 	// lift is nil unless the session has ended with hold keys in doubt. Protected by mu.

@@ -148,11 +148,13 @@ func (sl *slot) track() (done func(error)) {
 	defer s.mu.Unlock()
 	sl.inFlight++
 	sl.attempts++
+	s.doubted = s.doubted || sl.attempts > 1
 	return func(err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		sl.inFlight--
 		if outcomeUnknown(err) {
+			s.doubted = true
 			sl.doubtLocked()
 			if !hedge.Overloaded(err) { // repeated passes would add to the overload
 				sl.doubtUntil = s.c.clock() + doubtPeriod

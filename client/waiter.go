@@ -73,7 +73,8 @@ func (w *waiter) cancelAll() {
 // await returns when the request needs another attempt. Calls must not overlap.
 func (w *waiter) await(ctx context.Context, repeated bool) {
 	own, _ := w.s.c.get(ctx, w.key)
-	if own == nil || w.previous != nil && own.ModRevision == w.written {
+	// No attempt of a candidate rewrites or removes its entry.
+	if own == nil || w.previous != nil && own.ModRevision == w.written && !w.election {
 		// The attempt may be merely slow.
 		w.s.c.conns.pacer.Turn(ctx, repeated)
 		return
