@@ -28,6 +28,7 @@ var commandLacks = regexp.MustCompile(strings.Join([]string{
 	`_close$`, `^stop_`, // a client to close; abort_block replaces these
 	`^listener`, `^cause_pause$`, // a listener
 	`^lead`, `^elect`, // elections
+	`^reused_session`,                                      // a second lock
 	`^hold_at_least_(several|waiter)$`, `^burst`, `^fleet`, // several locks in one process
 	`^password_`,        // a credentials callback
 	`^cause_lost_claim`, // a process that outlives its failed acquire

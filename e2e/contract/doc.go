@@ -67,6 +67,9 @@
 // Mode "nested" holds NAME in a block, prints "ran", and tries the busy lock also=NAME2 in an inner block. It prints
 // "not_acquired TEXT" if the outer block's error says that its work has not run, and otherwise "error TEXT".
 //
+// Mode "reuse" prints nothing at "start". At each command "lock SUFFIX", it enters a block under NAME with that suffix, and
+// prints "acquired TOKEN". At "release" it leaves the block, and prints "released", or "error TEXT" after a failure or a loss.
+//
 // # The command's worker
 //
 // It runs shell scripts under latchkey lock, in the modes "lock", "work", "service" and "claim". "cancel" sends SIGTERM.

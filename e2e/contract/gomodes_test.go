@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/latchkey-db/latchkey/client"
@@ -61,4 +62,19 @@ func (w *goWorker) schedule(ctx context.Context) error {
 		}, client.TTL(w.ttl), client.HoldAtLeast(w.duration("hold_at_least_ms")))
 		cancel()
 	}
+}
+
+func (w *goWorker) reuse(ctx context.Context) error {
+	for command := range w.leave {
+		err := w.locks.Do(ctx, w.name+strings.TrimPrefix(command, "lock "), func(_ context.Context, token fence.Token) error {
+			fmt.Println("acquired", int64(token))
+			<-w.leave
+			return nil
+		}, client.TTL(w.ttl))
+		if err != nil {
+			return err
+		}
+		fmt.Println("released")
+	}
+	return nil
 }

@@ -115,7 +115,7 @@ func (w *goWorker) run(ctx context.Context) {
 	}()
 	run := map[string]func(context.Context) error{
 		"lock": w.lock, "lead": w.lead, "elect": w.elect, "schedule": w.schedule, "fleet": w.fleet, "burst": w.burst,
-		"work": w.work, "service": w.serveUntilSIGTERM, "claim": w.claim, "nested": w.nested,
+		"work": w.work, "service": w.serveUntilSIGTERM, "claim": w.claim, "nested": w.nested, "reuse": w.reuse,
 	}[w.mode]
 	if err := run(ctx); err != nil {
 		fmt.Println("error", strings.ReplaceAll(err.Error(), "\n", " "))

@@ -41,7 +41,7 @@ type language struct {
 	command func(*testing.T) []string
 	// cycleCalls is the number of calls that acquire and release a free lock.
 	cycleCalls int
-	// blockCalls are the requests of a block under a free lock, as the meter names them.
+	// blockCalls are the requests of a warm client's block under a free lock, as the meter names them.
 	blockCalls []string
 	// reportsFirstName is set if the listener gets only the first name of several locks, as released programs may expect.
 	reportsFirstName bool
@@ -63,16 +63,16 @@ func (l language) applicable(all []scenario) []scenario {
 var languages = []language{
 	{
 		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
-		blockCalls: []string{"opensession", "acquire", "leaserevoke"},
+		blockCalls: []string{"acquire", "remove"},
 		extra:      []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
 	},
 	{
 		name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true,
-		blockCalls: []string{"sessions", "acquire", "validate", "close"},
+		blockCalls: []string{"acquire", "release"},
 	},
-	{name: "java", command: javaCommand, cycleCalls: 3, blockCalls: []string{"sessions", "acquire", "close"}},
+	{name: "java", command: javaCommand, cycleCalls: 3, blockCalls: []string{"acquire", "release"}},
 	{
-		name: "typescript", command: typeScriptCommand, cycleCalls: 4, blockCalls: []string{"sessions", "acquire", "renew", "close"},
+		name: "typescript", command: typeScriptCommand, cycleCalls: 4, blockCalls: []string{"acquire", "release"},
 		extra: eventLoopScenarios(), lacks: typeScriptLacks,
 	},
 	{
@@ -135,7 +135,7 @@ func TestContract(t *testing.T) {
 
 // scenarios returns those of a language and a route.
 func (e *env) scenarios() []scenario {
-	all := slices.Concat(failoverScenarios(), lossScenarios(), retryScenarios(), exitScenarios(), leadScenarios(), e.lang.extra)
+	all := slices.Concat(failoverScenarios(), lossScenarios(), retryScenarios(), reuseScenarios(), exitScenarios(), leadScenarios(), e.lang.extra)
 	if e.nginx {
 		return all // the others have their own proxy or do not depend on one
 	}

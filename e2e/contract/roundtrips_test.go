@@ -21,12 +21,7 @@ func roundTrips(e *env) {
 		want[method]++
 	}
 	for range tries {
-		w := e.spawn("work", "holder", longTTL, "form=block")
-		m.take()
-		w.send("start")
-		w.token("acquired")
-		w.release()
-		got := m.take()
+		got := countBlock(e, m)
 		e.awaitQueue(harness.Promptly)
 		maps.DeleteFunc(got, func(kind string, _ int) bool { return slices.Contains(incidentalWork, kind) })
 		if maps.Equal(got, want) {
@@ -35,4 +30,21 @@ func roundTrips(e *env) {
 		e.Logf("the block took %v", got)
 	}
 	e.Fatalf("none of %d blocks took exactly the requests %v", tries, e.lang.blockCalls)
+}
+
+// countBlock returns the work of a client's second block, or of its only one if it ends with its lock.
+func countBlock(e *env, m *meter) work {
+	if !e.lang.has("reused_session") {
+		w := e.spawn("work", "holder", longTTL, "form=block")
+		m.take()
+		w.send("start")
+		w.token("acquired")
+		w.release()
+		return m.take()
+	}
+	w := e.reuser(longTTL)
+	w.cycle("-first")
+	m.take()
+	w.cycle("")
+	return m.take()
 }
