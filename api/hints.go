@@ -30,15 +30,15 @@ func (h hints) addTrailer(ctx context.Context, req any) {
 
 func (h hints) of(ctx context.Context, req any) leaderhint.Hint {
 	key, lease := leaderhint.Subject(req)
-	if lease != 0 {
-		return leaderhint.Hint{Leader: h.routes.LeaderOfLease(lease)}
-	}
-	if key == "" {
-		return leaderhint.Hint{}
-	}
 	var conn string
 	if c := clientconn.OfCall(ctx); c != nil {
 		conn = c.Name()
+	}
+	if lease != 0 {
+		return leaderhint.Hint{Leader: h.routes.NodeForLease(lease, conn)}
+	}
+	if key == "" {
+		return leaderhint.Hint{}
 	}
 	node := h.routes.NodeForKey([]byte(key), conn)
 	if node == 0 {

@@ -48,10 +48,10 @@ type routes struct {
 	notStranded, panics bool
 }
 
-func (routes) ShardOfKey([]byte) uint64   { return 0 }
-func (routes) LeaderOfLease(int64) uint64 { return 0 }
-func (r routes) Leaderless() []uint64     { return r.leaderless }
-func (r routes) KnowsDataLeader() bool    { return r.knowsDataLeader != nil && r.knowsDataLeader() }
+func (routes) ShardOfKey([]byte) uint64          { return 0 }
+func (routes) NodeForLease(int64, string) uint64 { return 0 }
+func (r routes) Leaderless() []uint64            { return r.leaderless }
+func (r routes) KnowsDataLeader() bool           { return r.knowsDataLeader != nil && r.knowsDataLeader() }
 
 func (r routes) ShardOfLease(id int64) uint64 {
 	if r.ofLease == nil {

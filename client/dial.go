@@ -46,7 +46,7 @@ func WithLogger(config clientv3.Config, log *slog.Logger) clientv3.Config {
 // WithAddressRotation and WithLogger. For other settings, use New.
 //
 // The client connects to two random endpoints, and to others if those fail. Calls and watches through Etcd leave a
-// node that hangs within 15 seconds.
+// node that hangs within 15 seconds. If its node lacks the shard of a lock, the client calls another, as with NewRouting.
 func Dial(config Config) (*Client, error) {
 	ttl := cmp.Or(config.TTL, DefaultTTL)
 	if len(config.Endpoints) == 0 || ttl < MinTTL {
@@ -64,7 +64,7 @@ func Dial(config Config) (*Client, error) {
 		return nil, fmt.Errorf("client: %w", err)
 	}
 	connect(etcd, addressNetwork{etcd, config})
-	c := New(etcd)
+	c := NewRouting(etcd)
 	c.ttl, c.closeEtcd = ttl, true
 	return c, nil
 }

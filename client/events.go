@@ -28,7 +28,7 @@ const (
 	// EventRenewalFailed has the Err of a failed attempt, or of a renewal that is overdue. The session keeps trying.
 	EventRenewalFailed EventKind = "renewal_failed"
 	// EventFailover has the Endpoint that the client has left. NewEndpoint is the address of its new lock stream. That is
-	// empty if the client returns to all endpoints, as it does on etcd and after leaving a routed leader.
+	// empty if the client returns to all endpoints, as it does on etcd and after leaving a node that a hint has named.
 	EventFailover EventKind = "failover"
 )
 

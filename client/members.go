@@ -13,9 +13,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/latchkey-db/latchkey/client/internal/login"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/client/callstream"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
+	"github.com/latchkey-db/latchkey/internal/format/clusterid"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 )
 
@@ -24,7 +26,7 @@ const (
 	probeTimeout = 5 * time.Second
 	// The pause after a failed probe doubles from minProbePause to maxProbePause.
 	minProbePause = 250 * time.Millisecond
-	maxProbePause = 10 * time.Second
+	maxProbePause = 5 * time.Minute
 )
 
 // members keeps direct connections to the members that hints have named. A member is used only after it
@@ -215,6 +217,10 @@ func (ms *members) dial(id uint64, endpoint string) *link {
 func (ms *members) verify(l *link, cluster, id uint64) bool {
 	ctx, cancel := context.WithTimeout(ms.open, probeTimeout)
 	defer cancel()
+	// The address gets no credentials until it has named the cluster.
+	if named, _ := askCluster(ctx, l.conn, login.Anonymous{}); named != clusterid.Format(cluster) {
+		return false
+	}
 	resp, err := pb.NewClusterClient(l.conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	return err == nil && resp.GetHeader().GetClusterId() == cluster && resp.GetHeader().GetMemberId() == id
 }

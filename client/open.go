@@ -70,7 +70,7 @@ type sessionLease struct {
 // newSession starts to renew a lease.
 func (c *Client) newSession(l sessionLease) (*Session, error) {
 	s := &Session{c: c, id: l.id, ttl: l.ttl, kind: l.kind, reused: l.reused, slots: make(map[string]*slot)}
-	s.leader.Store(l.node)
+	s.node.Store(l.node)
 	s.life = newLifetime(c.conns.suspend, l.renewed, s.ttl)
 	s.notice = held{Context: s.life.Context, life: s.life}.child()
 	s.acquiring = s.notice.child()

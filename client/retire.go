@@ -28,7 +28,7 @@ func (s *Session) retire(ctx context.Context, g *Grant) *revocation {
 		}
 	}
 	renewed := s.life.deadline() - safe(s.ttl)
-	s.c.idle.put(sessionLease{id: s.id, ttl: s.ttl, renewed: renewed, kind: s.kind, node: s.leader.Load(), reused: true}, s.c.clock())
+	s.c.idle.put(sessionLease{id: s.id, ttl: s.ttl, renewed: renewed, kind: s.kind, node: s.node.Load(), reused: true}, s.c.clock())
 	s.c.forget(s)
 	close(r.done)
 	return r

@@ -4,17 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"path"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/latchkey-db/latchkey/fence"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/leaderhint"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
@@ -54,7 +59,7 @@ func awaitDirect(t *testing.T, etcd *observed, nodes []*testNode, s *Session, na
 	eventually(t, "direct calls for "+name, func() bool {
 		var id uint64
 		leader, id = leaderOf(t, etcd, nodes, name)
-		s.c.routes.leaders.learn(name+"/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
+		s.c.routes.hints.learn(name+"/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
 		calls := cycle(t, etcd, s, name)
 		return allAt(calls, leader) && calls[0].direct
 	})
@@ -68,9 +73,12 @@ func dialFollower(t *testing.T, nodes []*testNode, key string) *observed {
 	return dial(t, clientv3.Config{}, nodes[(slices.Index(nodes, leader)+1)%len(nodes)])
 }
 
+// With oneReplica, the only node that has a shard is its leader.
+var oneReplica = []string{"--replication-factor", "1"}
+
 func TestRouting(t *testing.T) {
 	t.Parallel()
-	nodes := startCluster(t, 3)
+	nodes := startCluster(t, 3, oneReplica...)
 
 	for name, options := range map[string][]grpc.DialOption{"streams": nil, "unary calls": {withoutLockStream(nil)}} {
 		t.Run("finds leaders from one endpoint with "+name, func(t *testing.T) {
@@ -97,7 +105,7 @@ func TestRouting(t *testing.T) {
 		eventually(t, "one detour", func() bool {
 			leader, id := leaderOf(t, etcd, nodes, "a")
 			wrong := members.Members[slices.IndexFunc(members.Members, func(m *pb.Member) bool { return m.ID != id })].ID
-			c.routes.leaders.learn("a/", leaderhint.Hint{Leader: wrong, Span: &leaderhint.Span{}})
+			c.routes.hints.learn("a/", leaderhint.Hint{Leader: wrong, Span: &leaderhint.Span{}})
 			calls := cycle(t, etcd, s, "a")
 			return len(calls) == 2 && calls[0].direct && calls[0].addr != leader.addr && calls[1].direct && calls[1].addr == leader.addr
 		})
@@ -202,7 +210,7 @@ func TestRoutingIgnoresAnotherCluster(t *testing.T) {
 	s := open(t, c, longTTL, "a")
 	eventually(t, "a failed probe", func() bool {
 		_, id := leaderOf(t, etcd, nodes, "a")
-		c.routes.leaders.learn("a/", leaderhint.Hint{Leader: id})
+		c.routes.hints.learn("a/", leaderhint.Hint{Leader: id})
 		if calls := cycle(t, etcd, s, "a"); slices.ContainsFunc(calls, func(c call) bool { return c.addr == other.addr }) {
 			t.Fatalf("calls went to the other cluster: %+v", calls)
 		}
@@ -217,9 +225,57 @@ func TestRoutingIgnoresAnotherCluster(t *testing.T) {
 	})
 }
 
+func TestDialCallsANodeThatHasTheShard(t *testing.T) {
+	t.Parallel()
+	for factor, wantHints := range map[string]bool{"1": true, "3": false} {
+		nodes := startCluster(t, 3, "--replication-factor", factor)
+		c, err := Dial(Config{Endpoints: []string{nodes[0].addr}})
+		check(t, err)
+		t.Cleanup(func() { _ = c.Close(t.Context()) })
+		hinted := func(name string) bool {
+			check(t, c.Do(t.Context(), name, func(context.Context, fence.Token) error { return nil }))
+			return c.routes.members.usable(c.routes.hints.of(name+"/")) != nil
+		}
+		eventually(t, "direct calls only if the node lacks a shard", func() bool {
+			return slices.ContainsFunc([]string{"a", "h", "x"}, hinted) == wantHints
+		})
+		if !wantHints && len(c.routes.hints.spans) > 0 {
+			t.Errorf("a node with all shards has sent the hints %v", c.routes.hints.spans)
+		}
+	}
+}
+
+func TestAdvertisedAddressGetsNoCredentials(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	var calls atomic.Int64
+	stranger := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		method, _ := grpc.Method(stream.Context())
+		if path.Base(method) != "Check" || len(metadata.ValueFromIncomingContext(stream.Context(), "token")) > 0 {
+			t.Errorf("the stranger got the call %s", method)
+		}
+		calls.Add(1)
+		return rpctypes.ErrGRPCUserEmpty
+	}))
+	go func() { _ = stranger.Serve(listener) }()
+	defer stranger.Stop()
+	nodes := startCluster(t, 1, "--advertise-client-urls", "http://"+listener.Addr().String())
+	admin := dial(t, clientv3.Config{}, nodes...)
+	must := func(_ any, err error) { t.Helper(); check(t, err) }
+	must(admin.UserAdd(t.Context(), "root", "secret"))
+	must(admin.UserGrantRole(t.Context(), "root", "root"))
+	_, id := leaderOf(t, admin, nodes, "a")
+	must(admin.AuthEnable(t.Context()))
+	c, err := Dial(Config{Endpoints: []string{nodes[0].addr}, Credentials: func(context.Context) (string, string, error) { return "root", "secret", nil }})
+	check(t, err)
+	defer c.Close(t.Context())
+	eventually(t, "two probes", func() bool { return c.routes.members.usable(id) == nil && calls.Load() >= 2 })
+}
+
 func TestHintsShowOnlyReadableSpans(t *testing.T) {
 	t.Parallel()
-	nodes := startCluster(t, 3)
+	nodes := startCluster(t, 3, oneReplica...)
 	admin := dial(t, clientv3.Config{}, nodes...)
 	ctx := t.Context()
 	must := func(_ any, err error) { t.Helper(); check(t, err) }
@@ -244,7 +300,7 @@ func TestHintsShowOnlyReadableSpans(t *testing.T) {
 			if got := hintAt(ctx, etcd); got.Leader != 0 {
 				t.Errorf("%s got a hint without asking", user)
 			}
-			eventually(t, "a hint from a follower and none from the leader", func() bool {
+			eventually(t, "a hint only from the nodes without the shard", func() bool {
 				leader, id := leaderOf(t, root, nodes, "h")
 				got := hintAt(leaderhint.Ask(ctx), etcd)
 				if got.Leader != 0 && fmt.Sprint(got.Span) != fmt.Sprint(want) {
@@ -260,14 +316,14 @@ func TestHintsShowOnlyReadableSpans(t *testing.T) {
 	s := open(t, NewRouting(app.Client), longTTL, "h")
 	eventually(t, "direct calls", func() bool {
 		leader, id := leaderOf(t, root, nodes, "h")
-		s.c.routes.leaders.learn("h/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
+		s.c.routes.hints.learn("h/", leaderhint.Hint{Leader: id, Span: &leaderhint.Span{}})
 		calls := cycle(t, app, s, "h")
 		return allAt(calls, leader) && calls[0].direct
 	})
 }
 
-func TestLeadersCache(t *testing.T) {
-	var l leaders
+func TestHintCache(t *testing.T) {
+	var l hintCache
 	span := func(leader uint64, start, end string) leaderhint.Hint {
 		return leaderhint.Hint{Leader: leader, Span: &leaderhint.Span{Start: start, End: end}}
 	}
@@ -292,10 +348,10 @@ func TestLeadersCache(t *testing.T) {
 		}
 	}
 	for _, length := range []int{8, 4096} {
-		for i := range 2 * maxLeaders {
+		for i := range 2 * maxHints {
 			key := fmt.Sprintf("%0*d", length, i)
 			l.learn(key, leaderhint.Hint{Leader: 7})
-			if l.of(key) != 7 || len(l.spans) > maxLeaders || l.bytes > maxLeaderBytes+2*length+1 {
+			if l.of(key) != 7 || len(l.spans) > maxHints || l.bytes > maxHintBytes+2*length+1 {
 				t.Fatalf("the cache has leader %d, %d spans and %d bytes", l.of(key), len(l.spans), l.bytes)
 			}
 		}

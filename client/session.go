@@ -35,8 +35,8 @@ type Session struct {
 	notice held
 	// acquiring bounds all acquires. It ends with notice, or when Close begins to wait for a minimum.
 	acquiring held
-	// leader is the member that leads the lease's shard, if a routing client knows it.
-	leader atomic.Uint64
+	// node is the member to call for the lease's shard, if a routing client has had a hint.
+	node atomic.Uint64
 	// exposed is set once the program has read the lease's ID, with which it can hold locks that the client does not see.
 	exposed atomic.Bool
 	// outlivesClient is set if the client was closed while the program could still use the lease outside a block.

@@ -60,9 +60,9 @@ func (n addressNetwork) Ask(ctx context.Context, endpoint, address string) (stri
 }
 
 // askCluster returns the cluster that a server names, or "". A health check needs neither a user nor a quorum.
-func askCluster(ctx context.Context, conn *grpc.ClientConn) (string, error) {
+func askCluster(ctx context.Context, conn *grpc.ClientConn, opts ...grpc.CallOption) (string, error) {
 	var header metadata.MD
-	_, err := grpc_health_v1.NewHealthClient(conn).Check(forAnyCluster(ctx), new(grpc_health_v1.HealthCheckRequest), grpc.Header(&header))
+	_, err := grpc_health_v1.NewHealthClient(conn).Check(forAnyCluster(ctx), new(grpc_health_v1.HealthCheckRequest), append(opts, grpc.Header(&header))...)
 	if id := clusterOf(header); id != "" || !hedge.Transient(err) && ctx.Err() == nil {
 		return id, nil
 	}

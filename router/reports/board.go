@@ -147,7 +147,7 @@ func (b *Board) post(r *Report) {
 		b.shards, b.nodes = make(map[uint64]Shard), make(map[uint64]sender)
 	}
 	now := time.Now()
-	use := CPU{Used: r.GetCpuUsed(), Limit: r.GetCpuLimit(), Saturated: r.GetSaturated()}
+	use := CPU{Used: r.GetCpuUsed(), Limit: r.GetCpuLimit()}
 	b.nodes[r.GetNode()] = sender{at: now, cores: int(r.GetCores()), cpu: use, condition: conditionOf(r)}
 	b.shortage.Store(b.anyShortLocked())
 	led := make(map[uint64]bool, len(r.GetShards()))

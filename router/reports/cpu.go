@@ -1,22 +1,15 @@
 package reports
 
 import (
-	"slices"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/cpu"
 )
 
-// A node is saturated from an interval in which it has used this share of its limit, until it uses less than the lower one.
-// The gap exceeds what it saves by sending routing clients to its followers, so that does not end the state.
-const saturatedFrom, saturatedDownTo = 0.8, 0.3
-
 // CPU is a node's use of CPU. It is zero if it is unknown.
 type CPU struct {
 	// Used is the average of the last ten seconds. It and Limit are in cores.
 	Used, Limit float64
-	// Saturated says that the node has run short of CPU, and that its load has not ended since.
-	Saturated bool
 }
 
 // CPU returns a node's use of CPU, or the zero value if it has not reported any recently.
@@ -31,8 +24,7 @@ func (b *Board) CPU(node uint64) CPU {
 
 // cpuMeter keeps the readings of the last rateWindow, oldest first. It is not safe for concurrent use.
 type cpuMeter struct {
-	readings  []cpuReading
-	saturated bool
+	readings []cpuReading
 }
 
 type cpuReading struct {
@@ -56,11 +48,8 @@ func (m *cpuMeter) add(r cpu.Reading) CPU {
 	}
 	m.readings = append(m.readings, now)
 	// Reports can follow each other closely, and a short span says little.
-	usable := slices.IndexFunc(m.readings, func(earlier cpuReading) bool { return now.at.Sub(earlier.at) < Interval/2 })
-	if usable == 0 {
+	if now.at.Sub(m.readings[0].at) < Interval/2 {
 		return CPU{}
 	}
-	average, latest := now.coresSince(m.readings[0]), now.coresSince(m.readings[usable-1])
-	m.saturated = latest >= saturatedFrom*r.Cores || m.saturated && max(average, latest) >= saturatedDownTo*r.Cores
-	return CPU{Used: average, Limit: r.Cores, Saturated: m.saturated}
+	return CPU{Used: now.coresSince(m.readings[0]), Limit: r.Cores}
 }

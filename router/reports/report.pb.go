@@ -44,10 +44,8 @@ type Report struct {
 	// Identifies one uninterrupted period in which the node is fit to lead; 0 if it is unfit.
 	Epoch int64 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// The cores that the process has used lately, and those that it may use. cpu_limit is 0 if both are unknown.
-	CpuUsed  float64 `protobuf:"fixed64,12,opt,name=cpu_used,json=cpuUsed,proto3" json:"cpu_used,omitempty"`
-	CpuLimit float64 `protobuf:"fixed64,13,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
-	// Whether the node has run short of CPU, and its load has not ended since.
-	Saturated     bool `protobuf:"varint,14,opt,name=saturated,proto3" json:"saturated,omitempty"`
+	CpuUsed       float64 `protobuf:"fixed64,12,opt,name=cpu_used,json=cpuUsed,proto3" json:"cpu_used,omitempty"`
+	CpuLimit      float64 `protobuf:"fixed64,13,opt,name=cpu_limit,json=cpuLimit,proto3" json:"cpu_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,13 +162,6 @@ func (x *Report) GetCpuLimit() float64 {
 		return x.CpuLimit
 	}
 	return 0
-}
-
-func (x *Report) GetSaturated() bool {
-	if x != nil {
-		return x.Saturated
-	}
-	return false
 }
 
 // ShardReport describes a shard as its leader sees it.
@@ -542,7 +533,7 @@ var File_router_reports_report_proto protoreflect.FileDescriptor
 
 const file_router_reports_report_proto_rawDesc = "" +
 	"\n" +
-	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\xad\x03\n" +
+	"\x1brouter/reports/report.proto\x12\x19latchkey.internal.reports\"\x95\x03\n" +
 	"\x06Report\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12>\n" +
 	"\x06shards\x18\x02 \x03(\v2&.latchkey.internal.reports.ShardReportR\x06shards\x12\x14\n" +
@@ -557,8 +548,7 @@ const file_router_reports_report_proto_rawDesc = "" +
 	" \x01(\bR\rcomparesDisks\x12\x14\n" +
 	"\x05epoch\x18\v \x01(\x03R\x05epoch\x12\x19\n" +
 	"\bcpu_used\x18\f \x01(\x01R\acpuUsed\x12\x1b\n" +
-	"\tcpu_limit\x18\r \x01(\x01R\bcpuLimit\x12\x1c\n" +
-	"\tsaturated\x18\x0e \x01(\bR\tsaturatedJ\x04\b\a\x10\bR\bcomplete\"\xff\x03\n" +
+	"\tcpu_limit\x18\r \x01(\x01R\bcpuLimitJ\x04\b\a\x10\bJ\x04\b\x0e\x10\x0fR\bcomplete\"\xff\x03\n" +
 	"\vShardReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +

@@ -127,7 +127,7 @@ func (r *Reporter) collect(state *system.State) *Report {
 	}
 	if r.c.CPU != nil {
 		use := r.cpu.add(r.c.CPU())
-		report.CpuUsed, report.CpuLimit, report.Saturated = use.Used, use.Limit, use.Saturated
+		report.CpuUsed, report.CpuLimit = use.Used, use.Limit
 	}
 	room := adviceRoom{basic: maxAdviceBytes, cuts: maxAdviceBytes}
 	for _, id := range slices.Sorted(maps.Keys(led)) {

@@ -128,7 +128,7 @@ func TestCPUCoversTheLastTenSeconds(t *testing.T) {
 		check("after one reading", CPU{})
 		used.Add(int64(time.Minute))
 		time.Sleep(rateWindow + Interval)
-		check("after a burst", CPU{Used: 0.25, Limit: 0.5, Saturated: true})
+		check("after a burst", CPU{Used: 0.25, Limit: 0.5})
 		r.Close()
 		time.Sleep(freshFor)
 		check("after the last report", CPU{})

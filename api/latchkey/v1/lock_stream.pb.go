@@ -371,8 +371,8 @@ type CallResult struct {
 	//	*CallResult_RenewSession
 	//	*CallResult_Error
 	Response isCallResult_Response `protobuf_oneof:"response"`
-	// leader is set if the stream has the metadata "latchkey-route", the call succeeded, and another
-	// node leads its shard.
+	// leader is set if the stream has the metadata "latchkey-route", the call succeeded, and this
+	// node lacks its shard. It names a node that has the shard.
 	Leader        *LeaderHint `protobuf:"bytes,7,opt,name=leader,proto3" json:"leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,8 +21,8 @@ type flight struct {
 	done chan struct{}
 }
 
-// anonymous is the option of a probe, which is sent without a token.
-type anonymous struct{ grpc.EmptyCallOption }
+// Anonymous is the option of a call that is sent without a token, and causes no login.
+type Anonymous struct{ grpc.EmptyCallOption }
 
 // stuck reports whether repeating the login on conn may help, which it does if some nodes respond and others do not.
 // If all respond, the login is waiting for its password hash. While none does, stuck waits for the login to end.
@@ -63,6 +63,6 @@ func (f *flight) stuck(ctx context.Context, conn *grpc.ClientConn) bool {
 
 // probe reports whether a node responds to a request that, like a login, needs a quorum.
 func probe(ctx context.Context, conn *grpc.ClientConn) bool {
-	_, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true}, grpc.WaitForReady(true), anonymous{})
+	_, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true}, grpc.WaitForReady(true), Anonymous{})
 	return err == nil || hedge.Overloaded(err)
 }

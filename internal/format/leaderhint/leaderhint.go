@@ -1,4 +1,4 @@
-// Package leaderhint defines the gRPC metadata with which a server tells a client the leader of a
+// Package leaderhint defines the gRPC metadata with which a server tells a client a node that has its
 // request's shard. A hint only saves a hop: any node serves any request.
 package leaderhint
 
@@ -15,7 +15,7 @@ import (
 const (
 	// askKey in a request's metadata asks for a hint.
 	askKey = "latchkey-route"
-	// leaderKey in a response's trailer is the leader's member ID in hexadecimal.
+	// leaderKey in a response's trailer is that node's member ID in hexadecimal.
 	leaderKey = "latchkey-leader"
 	// startKey and endKey in the trailer bound the keys that the hint holds for.
 	startKey = "latchkey-start-bin"
@@ -25,7 +25,7 @@ const (
 	maxBound = 1024
 )
 
-// Hint names a shard's leader.
+// Hint names a replica of a shard, which need not lead it.
 type Hint struct {
 	// Leader is a member ID.
 	Leader uint64
