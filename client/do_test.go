@@ -70,9 +70,9 @@ func TestDoManagesItsSessions(t *testing.T) {
 	c.mu.Unlock()
 	check(t, g.Release(ctx))
 	wantError(t, <-result, io.EOF)
-	eventually(t, "no lease", func() bool {
+	eventually(t, "only idle leases", func() bool {
 		resp, err := c.Etcd().Leases(ctx)
-		return err == nil && len(resp.Leases) == 0
+		return err == nil && len(resp.Leases) == c.idle.count
 	})
 
 	g, err = c.Acquire(ctx, "a")

@@ -164,6 +164,18 @@ var writeRules = map[string]struct {
 		r.setQuota("a", func(q *quota.Quota) { q.LogOnly = true })
 		r.acquire(lockOf("a3", 0), "", "grouped")
 	}},
+	"sole lock": {"", func(r *ruleTest) {
+		sole := func(name string, session int64) *latchkeyv1.AcquireRequest {
+			return &latchkeyv1.AcquireRequest{LockKey: name, SessionId: session, RequestId: "r", SoleLock: true}
+		}
+		session := r.session()
+		r.acquire(sole("n", session), "has another lock", "shard")
+		r.acquire(sole("a1", session), "", "grouped")
+		r.acquire(sole("b", session), "has another lock", "grouped")
+		r.setQuota("a", func(q *quota.Quota) { q.Keys = 1 })
+		r.acquire(sole("a2", session), "has another lock", "quota")
+		r.acquire(sole("a2", r.session()), "is limited to 1 key", "quota")
+	}},
 	"tenant quota without permission": {"", func(r *ruleTest) {
 		r.session("x")
 		r.setQuota("x", func(q *quota.Quota) { q.Keys = 1 })
