@@ -171,16 +171,6 @@ func newClientSession(ctx context.Context, c *clientv3.Client, ttl int) (*client
 	return s, nil
 }
 
-// newRoutingLock returns a lock of a routing client, with a session of its own that ends with ctx.
-func newRoutingLock(ctx context.Context, c *client.Client, name string) (locker, error) {
-	s, err := c.OpenFor(ctx, ttl*time.Second, name)
-	if err != nil {
-		return nil, err
-	}
-	context.AfterFunc(ctx, func() { _ = s.Close(ctx) })
-	return &clientLock{session: s, name: name}, nil
-}
-
 // Lock acquires it.
 func (l *clientLock) Lock(ctx context.Context) (err error) {
 	l.grant, err = l.session.Acquire(ctx, l.name)

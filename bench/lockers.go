@@ -31,8 +31,6 @@ func (o options) locker(ctx context.Context, i int, c *clientv3.Client, name str
 		return &leasedLock{locks: latchkeyv1.NewLocksClient(c.ActiveConnection()), name: name, client: fmt.Sprint("worker-", i)}, nil
 	case "http-lease":
 		return &leasedLock{endpoint: o.endpoint(i), name: name, client: fmt.Sprint("worker-", i)}, nil
-	case "routing":
-		return newRoutingLock(ctx, o.routing[c], name)
 	case "redis":
 		return newRedisLock(ctx, o.endpoint(i), name)
 	case "zookeeper":
@@ -120,8 +118,7 @@ func (o options) session(ctx context.Context, i int, c *clientv3.Client, ttl int
 
 // stores are the protocols that locks can be taken with; all other work needs etcd's. The
 // lock API is spoken by HTTP, by gRPC, and by package client. The -lease variants use no session.
-// routing is package client with leader-aware routing, and with a session on the shard of each lock.
-var stores = []string{"etcd", "http", "grpc", "client", "routing", "http-lease", "grpc-lease", "redis", "zookeeper"}
+var stores = []string{"etcd", "http", "grpc", "client", "http-lease", "grpc-lease", "redis", "zookeeper"}
 
 // ofOthers are those of servers that do not speak etcd's.
 var ofOthers = []string{"redis", "zookeeper"}
@@ -151,7 +148,7 @@ func within(ctx context.Context, c net.Conn, do func() error) error {
 // worksWith is the work that can be done with some stores; with others it is any.
 var worksWith = map[string][]string{
 	"http": ofLocks, "grpc": ofLocks, "client": ofLocks[:len(ofLocks)-1], "redis": ofLocks[:2], "zookeeper": ofLocks[:2],
-	"http-lease": ofLocks[:2], "grpc-lease": ofLocks[:2], "routing": ofLocks[:2],
+	"http-lease": ofLocks[:2], "grpc-lease": ofLocks[:2],
 }
 
 // ofLocks is the work with locks: any store can do the first two, package client does not list.

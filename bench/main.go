@@ -58,7 +58,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
-	"github.com/latchkey-db/latchkey/client"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
@@ -87,8 +86,6 @@ type options struct {
 	pids      []int
 	user      string
 	tls       *tls.Config
-	// routing has a client for each connection if the store is "routing".
-	routing map[*clientv3.Client]*client.Client
 }
 
 func main() { rig.Main("bench", run) }
@@ -210,12 +207,6 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	defer hangUp()
 	if err != nil {
 		return err
-	}
-	if o.store == "routing" {
-		o.routing = make(map[*clientv3.Client]*client.Client)
-		for _, c := range conns {
-			o.routing[c] = client.NewRouting(c)
-		}
 	}
 	if o.rates != nil {
 		return fixedRates(ctx, o, conns, out)

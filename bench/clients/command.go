@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/latchkey-db/latchkey/e2e/faults"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
@@ -27,19 +28,52 @@ type locker struct {
 	kv               clientv3.KV
 }
 
+// repeatCommand sums the samples of a command's measurement. The reference's work is etcdctl.
+func (o options) repeatCommand(ctx context.Context, endpoints []string, work string, once func(locker, context.Context) (sample, error)) (sum sample, _ error) {
+	kv, err := faults.Dial(endpoints[0])
+	if err != nil {
+		return sum, err
+	}
+	defer func() { _ = kv.Close() }()
+	l := locker{binary: o.latchkey, endpoint: endpoints[0], kv: kv}
+	if work == "rival" {
+		l.binary = o.etcdctl
+	}
+	for began := time.Now(); time.Since(began) < o.length; {
+		s, err := once(l, ctx)
+		if err != nil {
+			return sum, err
+		}
+		sum = sample{sum.cycles + s.cycles, sum.seconds + s.seconds, sum.cpuSeconds + s.cpuSeconds}
+	}
+	return sum, nil
+}
+
+func (o options) runCommands(ctx context.Context, endpoints []string, work string, _ int) (sample, error) {
+	return o.repeatCommand(ctx, endpoints, work, locker.run)
+}
+
+// handOffs reports no CPU time.
+func (o options) handOffs(ctx context.Context, endpoints []string, work string, _ int) (sample, error) {
+	return o.repeatCommand(ctx, endpoints, work, func(l locker, ctx context.Context) (sample, error) {
+		took, err := l.handOff(ctx)
+		return sample{cycles: 1, seconds: took.Seconds()}, err
+	})
+}
+
 func (l locker) command(ctx context.Context, program ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, l.binary, append([]string{"lock", "--endpoints", l.endpoint, lockName, "--"}, program...)...)
 	cmd.Stderr = os.Stderr
 	return cmd
 }
 
-// run returns the CPU time of one run, including that of the processes which it has waited for.
-func (l locker) run(ctx context.Context) (time.Duration, error) {
-	cmd := l.command(ctx, "true")
+// run measures one run. Its CPU time includes that of the processes which it has waited for.
+func (l locker) run(ctx context.Context) (sample, error) {
+	cmd, began := l.command(ctx, "true"), time.Now()
 	if err := cmd.Run(); err != nil {
-		return 0, err
+		return sample{}, err
 	}
-	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
+	return sample{1, time.Since(began).Seconds(), (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()}, nil
 }
 
 // handOff returns the time from the end of a holder's program to the first output of a waiter's.

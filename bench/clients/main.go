@@ -1,18 +1,23 @@
-// Command clients measures the cost of Latchkey's own clients in alternating rounds, on one node.
+// Command clients measures the call that each client's manual teaches, against that language's usual lock on etcd.
 //
 //	go run ./bench/clients
-//	go run ./bench/clients -etcdctl '' -sources old=/tmp/old/clients/python/src,new=clients/python/src
-//	go run ./bench/clients -python '' old=/tmp/old new=/tmp/new
+//	go run ./bench/clients -only '^Python' -python clients/python/src
+//	go run ./bench/clients -node DIR -java CLASSPATH -etcdctl etcdctl
 //
-// The arguments name the binaries whose lock command is measured, and the last one is the server. By default Latchkey is
-// built. Each line has the median of the rounds, and the median ratio to the first line of its kind:
+// Each round starts new clusters of three nodes, and moves the clients to another first endpoint. In a row, one client repeats its
+// call in a closed loop, directly after the reference has run with the same number of callers. The table has the medians of
+// the rounds. Its ratio is the median of the rounds' ratios.
 //
-//	python    the client's CPU time per uncontended lock cycle, for each way to take a lock. The reference is an acquire
-//	          and a release with http.client.
-//	run       the CPU time of "lock NAME -- true" with all its processes. The reference is etcdctl.
-//	hand-off  the time from the end of the holder's command to the start of the waiter's. The reference is etcdctl.
+// The rows of Go always run. The others run only if their flag is set:
 //
-// The command needs etcdctl, and a python3 that has h11. To skip one of the two parts, pass an empty -etcdctl or -python.
+//	-python   the client's sources. The interpreter needs h11, and the reference needs python-etcd3
+//	-node     a NODE_PATH with latchkey-client, and with etcd3 for the reference
+//	-java     the client's class path. The reference is a plain acquire and release over HTTP, on Latchkey
+//	-etcdctl  the reference for latchkey lock. A cycle runs "true" under a lock. A hand-off lasts from the end of
+//	          the holder's command to the start of the waiter's
+//
+// The load programs take the arguments ENDPOINTS WORK CALLERS SECONDS, and print their cycles, seconds and CPU seconds.
+// That of Go is this command, with the first argument "load".
 package main
 
 import (
@@ -21,34 +26,24 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"os"
+	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
-	"github.com/latchkey-db/latchkey/e2e/faults"
 )
-
-// startTimeout bounds the start of the node.
-const startTimeout = time.Minute
 
 // options are the command line.
 type options struct {
-	etcdctl, python      string
-	binaries, sources    []named
-	rounds, cycles, runs int
-}
-
-// named is a path with the name under which its results are printed.
-type named struct{ name, path string }
-
-// trial is one line of the results.
-type trial struct {
-	name string
-	// measure returns one sample.
-	measure func(context.Context) (time.Duration, error)
+	latchkey, etcd, etcdctl string
+	python, interpreter     string
+	node, java              string
+	rounds                  int
+	length                  time.Duration
+	only                    *regexp.Regexp
+	// dir is the temporary directory of the run.
+	dir string
 }
 
 func main() { rig.Main("clients", run) }
@@ -56,130 +51,64 @@ func main() { rig.Main("clients", run) }
 func parse(args []string, out io.Writer) (o options, err error) {
 	f := flag.NewFlagSet("clients", flag.ContinueOnError)
 	f.SetOutput(out)
-	f.StringVar(&o.etcdctl, "etcdctl", "etcdctl", "`path` of etcdctl, or empty to skip the lock command")
-	f.StringVar(&o.python, "python", "python3", "`path` of a Python that has the client's dependencies, or empty to skip that client")
-	sources := f.String("sources", "client=clients/python/src", "comma-separated `NAME=DIR` of the Python client's sources")
-	f.IntVar(&o.rounds, "rounds", 7, "`number` of rounds")
-	f.IntVar(&o.cycles, "cycles", 500, "`number` of Python's lock cycles per round")
-	f.IntVar(&o.runs, "runs", 20, "`number` of the lock command's runs and hand-offs per round")
+	f.StringVar(&o.latchkey, "latchkey", "", "`path` of the server, which is built by default")
+	f.StringVar(&o.etcd, "etcd", "", "`path` of etcd, which is built by default")
+	f.StringVar(&o.etcdctl, "etcdctl", "", "`path` of etcdctl")
+	f.StringVar(&o.python, "python", "", "`directory` of the Python client's sources")
+	f.StringVar(&o.interpreter, "interpreter", "python3", "`path` of Python")
+	f.StringVar(&o.node, "node", "", "search `path` of the Node.js modules")
+	f.StringVar(&o.java, "java", "", "class `path` of the Java client")
+	f.IntVar(&o.rounds, "rounds", 3, "`number` of rounds")
+	f.DurationVar(&o.length, "for", 3*time.Second, "`duration` of a measurement")
+	only := f.String("only", "", "regular `expression` for the titles of the rows to run")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
-	if min(o.rounds, o.cycles, o.runs) < 1 {
-		return o, errors.New("rounds, cycles and runs must be positive")
+	if o.rounds < 1 || o.length < time.Second || f.NArg() > 0 {
+		return o, errors.New("pass only flags, at least one round and at least one second")
 	}
-	if o.sources, err = parseNamed(strings.Split(*sources, ",")); err != nil {
-		return o, err
-	}
-	o.binaries, err = parseNamed(f.Args())
+	o.only, err = regexp.Compile(*only)
 	return o, err
 }
 
-func parseNamed(texts []string) (all []named, _ error) {
-	for _, text := range texts {
-		name, path, ok := strings.Cut(text, "=")
-		if !ok {
-			return nil, fmt.Errorf("%q is not NAME=PATH", text)
-		}
-		all = append(all, named{name, path})
-	}
-	return all, nil
-}
-
 func run(ctx context.Context, args []string, out io.Writer) (err error) {
+	if len(args) > 0 && args[0] == "load" {
+		return runLoad(ctx, args[1:], out)
+	}
 	o, err := parse(args, out)
 	if err != nil {
 		return err
 	}
-	dir, err := os.MkdirTemp("", "latchkey-clients-")
-	if err != nil {
+	if o.dir, err = os.MkdirTemp("", "latchkey-clients-"); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if len(o.binaries) == 0 {
-		built, err := rig.BuildLatchkey(ctx, dir)
-		if err != nil {
-			return err
-		}
-		o.binaries = []named{{"latchkey", built}}
-	}
-	cluster, err := faults.New(faults.Options{Binary: o.binaries[len(o.binaries)-1].path, Nodes: 1, Dir: dir})
-	if err != nil {
+	defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
+	if err := o.prepare(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	if err := cluster.Nodes[0].Launch(); err != nil {
-		return err
-	}
-	starting, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	if err := cluster.Nodes[0].AwaitHealthy(starting); err != nil {
-		return err
-	}
-	return o.measure(ctx, cluster.Endpoints()[0], out)
-}
-
-func (o options) measure(ctx context.Context, endpoint string, out io.Writer) error {
-	if o.python != "" {
-		if err := o.compare(ctx, "python", o.pythonTrials(endpoint), out); err != nil {
-			return err
-		}
-	}
-	if o.etcdctl == "" {
-		return nil
-	}
-	kv, err := faults.Dial(endpoint)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = kv.Close() }()
-	var runs, handOffs []trial
-	for _, binary := range append([]named{{"etcdctl", o.etcdctl}}, o.binaries...) {
-		l := locker{binary: binary.path, endpoint: endpoint, kv: kv}
-		runs = append(runs, trial{binary.name, o.repeated(l.run)})
-		handOffs = append(handOffs, trial{binary.name, o.repeated(l.handOff)})
-	}
-	if err := o.compare(ctx, "run", runs, out); err != nil {
-		return err
-	}
-	return o.compare(ctx, "hand-off", handOffs, out)
-}
-
-// repeated returns a measurement whose sample is the median of several runs.
-func (o options) repeated(once func(context.Context) (time.Duration, error)) func(context.Context) (time.Duration, error) {
-	return func(ctx context.Context) (time.Duration, error) {
-		var samples []float64
-		for range o.runs {
-			d, err := once(ctx)
-			if err != nil {
-				return 0, err
-			}
-			samples = append(samples, float64(d))
-		}
-		return time.Duration(rig.Median(samples)), nil
-	}
-}
-
-// compare runs the trials in alternating rounds, and prints a line for each. The first is the reference.
-func (o options) compare(ctx context.Context, kind string, trials []trial, out io.Writer) error {
-	samples := make([]map[int]float64, len(trials))
-	for i := range samples {
-		samples[i] = make(map[int]float64)
+	rows := slices.DeleteFunc(o.rows(), func(r *row) bool { return !o.only.MatchString(r.title) })
+	if len(rows) == 0 {
+		return fmt.Errorf("no row matches %q; a language's rows also need its flag", o.only)
 	}
 	for round := range o.rounds {
-		for i, t := range trials {
-			d, err := t.measure(ctx)
-			if err != nil {
-				return fmt.Errorf("%s %s: %w", kind, t.name, err)
-			}
-			samples[i][round] = float64(d.Microseconds())
-		}
-	}
-	for i, t := range trials {
-		median := rig.Median(slices.Collect(maps.Values(samples[i])))
-		if _, err := fmt.Fprintf(out, "%-8s %-28s %7.0f us %5.2fx\n", kind, t.name, median, rig.Ratio(samples[i], samples[0])); err != nil {
+		if err := o.measureRound(ctx, round, rows); err != nil {
 			return err
 		}
 	}
-	return nil
+	return printTable(out, rows)
+}
+
+// prepare builds the servers that have no flag, and writes the load programs.
+func (o *options) prepare(ctx context.Context) (err error) {
+	if o.latchkey == "" {
+		if o.latchkey, err = rig.BuildLatchkey(ctx, o.dir); err != nil {
+			return err
+		}
+	}
+	if o.etcd == "" {
+		if o.etcd, err = rig.BuildEtcd(ctx, o.dir); err != nil {
+			return err
+		}
+	}
+	return os.CopyFS(o.dir, programs)
 }

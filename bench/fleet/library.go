@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/fence"
 )
 
 // session is a session with a long hold.
@@ -17,7 +18,7 @@ type session struct {
 	// lost is closed when the long hold ends.
 	lost  <-chan struct{}
 	close func()
-	// left returns the time until the lease can expire. It is nil for Mutex.
+	// left returns the time until the lease can expire. It is nil for Mutex and Do.
 	left func() time.Duration
 }
 
@@ -28,17 +29,20 @@ type opener func(ctx context.Context, ttl time.Duration, hold string) (*session,
 type library func(ctx context.Context, c *cluster, service int) (*clientv3.Client, opener, error)
 
 var libraries = map[string]library{
-	"dial":   withDial,
+	"dial":   withDial(goClient),
+	"do":     withDial(goBlocks),
 	"client": withClientv3(func(etcd *clientv3.Client) opener { return goClient(client.New(etcd)) }),
 	"mutex":  withClientv3(mutex),
 }
 
-func withDial(_ context.Context, c *cluster, service int) (*clientv3.Client, opener, error) {
-	locks, err := client.Dial(c.dialConfig(service))
-	if err != nil {
-		return nil, nil, err
+func withDial(wrap func(*client.Client) opener) library {
+	return func(_ context.Context, c *cluster, service int) (*clientv3.Client, opener, error) {
+		locks, err := client.Dial(c.dialConfig(service))
+		if err != nil {
+			return nil, nil, err
+		}
+		return locks.Etcd(), wrap(locks), nil
 	}
-	return locks.Etcd(), goClient(locks), nil
 }
 
 func withClientv3(wrap func(*clientv3.Client) opener) library {
@@ -70,6 +74,30 @@ func goClient(locks *client.Client) opener {
 			}
 			return g.Release(ctx)
 		}}, nil
+	}
+}
+
+// goBlocks takes every lock with Do, and so leaves the sessions to the client.
+func goBlocks(locks *client.Client) opener {
+	return func(ctx context.Context, ttl time.Duration, hold string) (*session, error) {
+		holding, release := context.WithCancel(ctx)
+		held, failed := make(chan context.Context), make(chan error, 1)
+		go func() {
+			failed <- locks.Do(holding, hold, func(ctx context.Context, _ fence.Token) error {
+				held <- ctx
+				<-ctx.Done()
+				return nil
+			}, client.TTL(ttl))
+		}()
+		select {
+		case err := <-failed:
+			release()
+			return nil, err
+		case work := <-held:
+			return &session{lost: work.Done(), close: release, cycle: func(ctx context.Context, name string) error {
+				return locks.Do(ctx, name, func(context.Context, fence.Token) error { return nil }, client.TTL(ttl))
+			}}, nil
+		}
 	}
 }
 

@@ -10,7 +10,7 @@
 //	lost         long holds that ended, from the start of the disturbance to the end of -after
 //	failed       lock cycles that returned an error
 //	took         duration of the disturbance
-//	least-lease  the least time that any lease had left; unknown for Mutex
+//	least-lease  the least time that any lease had left; unknown for Mutex and Do
 //	handshakes   TLS handshakes per service
 //	logins       logins per service; with -library dial, the two requests of a repeated login count as one
 //	recovery     time from the end of the disturbance to the first five seconds in a row with 80% of the rate
@@ -29,7 +29,8 @@
 // A line after recovery=never includes the earlier damage. -give-up 100 ends the run with an error once a disturbance has
 // cost 100 locks.
 //
-// By default, a service passes a clientv3 client with a Password to client.New. With -library dial it calls client.Dial.
+// By default, a service passes a clientv3 client with a Password to client.New. With -library dial it calls client.Dial,
+// and with -library do it also takes all its locks with Do.
 // A real fleet is older than the TTL of its auth tokens. To measure that, give the server a token TTL below -warmup:
 //
 //	go run ./bench/fleet -library dial -tls -users 1 -warmup 20s -disturb restart -gap 20s /tmp/latchkey --auth-token-ttl 15
@@ -69,7 +70,7 @@ func parse(args []string, out io.Writer) (*options, error) {
 	o := new(options)
 	f := flag.NewFlagSet("fleet", flag.ContinueOnError)
 	f.SetOutput(out)
-	f.StringVar(&o.library, "library", "client", "dial for client.Dial, client for client.New, or mutex for concurrency.Mutex")
+	f.StringVar(&o.library, "library", "client", "dial for client.Dial with a session, do for its Do, client for client.New, or mutex for concurrency.Mutex")
 	f.IntVar(&o.services, "services", 4000, "`number` of services")
 	f.IntVar(&o.rate, "rate", 400, "lock cycles per second of the whole fleet")
 	f.IntVar(&o.users, "users", 0, "enable auth, and spread the services over this `number` of users other than root")

@@ -112,7 +112,6 @@ var figures = append(summary(), []group{
 	{title: "Three nodes, lock cycles by package client; etcd uses concurrency.Mutex", nodes: 3, figures: []figure{
 		{key: "stream-1", title: "lock cycle, 1 goroutine", work: work("lock", 1), api: "client", shards: one, metric: p50},
 		{key: "stream-2048", title: "lock cycle, 2,048 goroutines on 4 connections", work: work("lock", 2048, "-conns", "4"), api: "client", shards: sixteen, metric: rate},
-		{key: "stream-routing", title: "lock cycle, 2,048 goroutines of 4 routing clients", work: work("lock", 2048, "-conns", "4"), api: "routing", shards: sixteen, metric: rate},
 	}},
 	{title: "Three nodes with auth and TLS, package client; etcd uses concurrency.Mutex", nodes: 3, settings: settings{tls: true, user: true}, figures: []figure{
 		{key: "stream-secure", title: "lock cycle with auth and TLS, 2,048 goroutines", work: work("lock", 2048, "-conns", "4"), api: "client", shards: one, metric: rate, baseline: "stream-2048"},

@@ -15,13 +15,14 @@ import (
 
 	"github.com/latchkey-db/latchkey/bench/internal/rig"
 	"github.com/latchkey-db/latchkey/client"
+	"github.com/latchkey-db/latchkey/fence"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 )
 
 const (
 	// allWorkloads ends with services, whose many sessions would burden the later workloads.
-	allWorkloads     = "mutex,client,routing,services"
+	allWorkloads     = "mutex,client,do,do-services,services"
 	latencyWorkloads = "mutex,client"
 	// prefixes is the number of key prefixes that rig.Splits divides among the shards.
 	prefixes = 256
@@ -31,19 +32,20 @@ const (
 	rotatingClients = 8
 )
 
-// workload is a kind of client. Each client has a connection and a session, which its goroutines share.
+// workload is a kind of client. Each client has a connection, which its goroutines share.
 type workload struct {
 	name, title string
 	// goroutines and clients are per node. If clients is 0, each client calls all nodes in turn.
 	goroutines, clients int
-	// native selects the Go client in place of concurrency.Mutex.
-	native, routing bool
+	// native selects the Go client in place of concurrency.Mutex. do selects its Dial and Do in place of a shared session.
+	native, do bool
 }
 
 var workloads = []workload{
 	{name: "mutex", title: "Mutex", goroutines: 128},
 	{name: "client", title: "Go client", goroutines: 256, clients: 2, native: true},
-	{name: "routing", title: "Go client with routing", goroutines: 256, clients: 2, native: true, routing: true},
+	{name: "do", title: "Do", goroutines: 256, clients: 2, native: true, do: true},
+	{name: "do-services", title: "Do, a connection per service", goroutines: 32, clients: 32, native: true, do: true},
 	{name: "services", title: "Mutex, a connection per service", goroutines: 128, clients: 128},
 }
 
@@ -57,6 +59,33 @@ type cycle func(ctx context.Context, name string) error
 
 func dial(ctx context.Context, endpoints []string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Context: ctx, Endpoints: endpoints, Logger: etcdlog.New(slog.New(slog.DiscardHandler))})
+}
+
+// connect starts a client, which ends with ctx.
+func (l *load) connect(ctx context.Context, w workload, endpoints []string) (cycle, error) {
+	if w.do {
+		locks, err := client.Dial(client.Config{Endpoints: endpoints, TTL: sessionTTL, Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			return nil, err
+		}
+		l.closeAfter(ctx, locks.Etcd())
+		return func(ctx context.Context, name string) error {
+			return locks.Do(ctx, name, func(context.Context, fence.Token) error { return nil })
+		}, nil
+	}
+	conn, err := dial(ctx, endpoints)
+	if err != nil {
+		return nil, err
+	}
+	l.closeAfter(ctx, conn)
+	return w.open(ctx, conn)
+}
+
+func (l *load) closeAfter(ctx context.Context, conn *clientv3.Client) {
+	l.running.Go(func() {
+		<-ctx.Done()
+		_ = conn.Close() // it reports only the cancellation
+	})
 }
 
 // open opens a session, which is renewed until ctx ends.
@@ -74,11 +103,7 @@ func (w workload) open(ctx context.Context, conn *clientv3.Client) (cycle, error
 			return m.Unlock(ctx)
 		}, nil
 	}
-	newClient := client.New
-	if w.routing {
-		newClient = client.NewRouting
-	}
-	s, err := newClient(conn).Open(ctx, sessionTTL)
+	s, err := client.New(conn).Open(ctx, sessionTTL)
 	if err != nil {
 		return nil, err
 	}
@@ -113,20 +138,12 @@ func (l *load) start(ctx context.Context, w workload, endpoints []string, client
 	cycles := make([]cycle, clients)
 	var connecting errgroup.Group
 	for i := range cycles {
-		connecting.Go(func() error {
+		connecting.Go(func() (err error) {
 			own := endpoints
 			if w.clients > 0 {
 				own = endpoints[i%len(endpoints):][:1]
 			}
-			conn, err := dial(ctx, own)
-			if err != nil {
-				return err
-			}
-			l.running.Go(func() {
-				<-ctx.Done()
-				_ = conn.Close() // it reports only the cancellation
-			})
-			cycles[i], err = w.open(ctx, conn)
+			cycles[i], err = l.connect(ctx, w, own)
 			return err
 		})
 	}

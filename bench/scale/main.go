@@ -40,12 +40,13 @@
 //
 // # Workloads
 //
-// Each client has one session. The clients are part of the command, so -latchkey changes only the servers.
+// The clients are part of the command, so -latchkey changes only the servers.
 //
-//	mutex     concurrency.Mutex: 128 goroutines per node, on 8 clients per cluster that call all nodes in turn
-//	client    the Go client: 256 goroutines and 2 clients per node
-//	routing   the same with routing. The reference runs without routing
-//	services  concurrency.Mutex with a connection per service: 128 goroutines and clients per node
+//	mutex        concurrency.Mutex: 128 goroutines per node, on 8 clients per cluster that call all nodes in turn
+//	client       the Go client without routing, with one session: 256 goroutines and 2 clients per node
+//	do           the Go client's Dial and Do: 256 goroutines and 2 clients per node. The target for nine nodes is 1.5
+//	do-services  the same with a connection per service: 32 goroutines and clients per node. The target is 1.75
+//	services     concurrency.Mutex with a connection per service: 128 goroutines and clients per node
 //
 // # Method
 //

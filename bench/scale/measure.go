@@ -60,7 +60,6 @@ func (b *bench) measure(ctx context.Context, s *sample, deployments []*deploymen
 	var starting errgroup.Group
 	for i, d := range deployments {
 		w := s.workload
-		w.routing = w.routing && !d.isReference // routing does not help a single shard
 		clients, goroutines := w.saturating(d.nodes)
 		if b.latency {
 			clients, goroutines = s.clients, s.clients

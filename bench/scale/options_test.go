@@ -24,7 +24,7 @@ func parseLine(t *testing.T, line string) (options, error) {
 func TestParseRows(t *testing.T) {
 	for line, want := range map[string][]string{
 		"": {
-			"latchkey, 9 nodes, 3 shards: mutex client routing services",
+			"latchkey, 9 nodes, 3 shards: mutex client do do-services services",
 			"latchkey, 9 nodes, 1 shard: mutex",
 			"latchkey, 6 nodes, 2 shards: mutex",
 			"etcd, 9 etcd nodes: mutex",
@@ -32,10 +32,10 @@ func TestParseRows(t *testing.T) {
 		},
 		"-latency -latchkey BIN":      {"latchkey, 3 nodes, 1 shard: mutex client", "latchkey, 9 nodes, 3 shards: mutex client"},
 		"-rows etcd,six -work client": {"latchkey, 6 nodes, 2 shards: client"},
-		"-rows six,nine:9@old,etcd -work routing,mutex -latchkey old=BIN,new=BIN": {
-			"old, 6 nodes, 2 shards: routing mutex",
-			"new, 6 nodes, 2 shards: routing mutex",
-			"old, 9 nodes, 9 shards: routing mutex",
+		"-rows six,nine:9@old,etcd -work do,mutex -latchkey old=BIN,new=BIN": {
+			"old, 6 nodes, 2 shards: do mutex",
+			"new, 6 nodes, 2 shards: do mutex",
+			"old, 9 nodes, 9 shards: do mutex",
 			"etcd, 9 etcd nodes: mutex",
 		},
 	} {
