@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -16,8 +17,6 @@ type block struct {
 	joinedContext
 
 	grant *Grant
-	// runner is the goroutine of the work. It affects only how long a close blocks, never when the lock ends.
-	runner uint64
 	// stopped is the cause of the first call of stop, or nil.
 	stopped atomic.Pointer[error]
 	// exited is closed when the work has returned.
@@ -27,7 +26,7 @@ type block struct {
 // run runs work under the grant of a single session, and releases the grant, even after a panic. It returns the error
 // of work. interrupted is nil unless the grant has ended or the block was told to stop meanwhile.
 func (g *Grant) run(ctx context.Context, work func(*block) error) (err, interrupted error) {
-	b := &block{joinedContext: g.joined(ctx), grant: g, runner: goroutineID(), exited: make(chan struct{})}
+	b := &block{joinedContext: g.joined(ctx), grant: g, exited: make(chan struct{})}
 	defer b.cancel(nil)
 	if closed := g.s.enter(b); closed != nil {
 		g.delivered.Store(0) // no work relies on the minimum
@@ -38,7 +37,7 @@ func (g *Grant) run(ctx context.Context, work func(*block) error) (err, interrup
 		close(b.exited)
 		_ = g.Release(ctx) // after an error, the lease expires
 	}()
-	err = resultOfWork(g.name, work(b))
+	err = resultOfWork(g.name, b.call(work))
 	if cause := b.stopped.Load(); cause != nil {
 		interrupted = *cause
 	}
@@ -99,29 +98,30 @@ func (b *block) await(ctx context.Context) error {
 	}
 }
 
-// runsOn reports whether the work is still running on a goroutine, which then must not wait for it.
-func (b *block) runsOn(goroutine uint64) bool {
-	select {
-	case <-b.exited:
-		return false
-	default:
-		return b.runner == goroutine
-	}
+// call runs the work. Its frame shows the block in a stack trace.
+//
+//go:noinline
+func (b *block) call(work func(*block) error) error {
+	err := work(b)
+	runtime.KeepAlive(b)
+	return err
 }
 
-// goroutineID returns the number in the header of the caller's stack trace. Close has no argument that could identify its caller.
-func goroutineID() (id uint64) {
-	header := make([]byte, 64)
-	_, _ = fmt.Sscanf(string(header[:runtime.Stack(header, false)]), "goroutine %d", &id) // with 0, Close does not wait
-	return id
+// runsIn reports whether a stack trace includes the work, whose goroutine then must not wait for it. Close has no argument that could
+// identify its caller. The result affects only how long a close blocks, never when the lock ends.
+func (b *block) runsIn(stack []byte) bool {
+	return bytes.Contains(stack, fmt.Appendf(nil, ".(*block).call(%p,", b))
 }
 
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx. The caller must cancel it.
 func (g *Grant) joined(ctx context.Context) joinedContext {
 	// It derives from the grant, so that Err reports an expiry immediately after a pause of the process.
-	first, cancel := context.WithCancelCause(g.context())
-	both, detach := bounded(first, ctx)
-	return joinedContext{held{both, func(cause error) { cancel(cause); detach() }, g.s.life}, ctx}
+	both, cancel := context.WithCancelCause(g.context().Context)
+	if ctx.Err() != nil {
+		cancel(context.Cause(ctx))
+	}
+	stop := context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })
+	return joinedContext{held{both, func(cause error) { cancel(cause); stop() }, g.s.life}, ctx}
 }
 
 type joinedContext struct {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -183,7 +184,7 @@ func (c *Candidate) Close() {
 		_ = term.grant.Release(c.running) // after an error, the lease expires
 	default:
 		term.stop(ErrClosed)
-		if term.block.runsOn(goroutineID()) || term.block.await(context.Background()) != nil { // the block logs the delay
+		if term.block.runsIn(debug.Stack()) || term.block.await(context.Background()) != nil { // the block logs the delay
 			return
 		}
 	}

@@ -90,11 +90,6 @@ func (c *Client) adopt(s *Session) bool {
 		return false
 	}
 	c.sessions[s] = struct{}{}
-	stop := context.AfterFunc(c.conns.alive, func() { s.life.end(ErrClosed) })
-	context.AfterFunc(s.life, func() {
-		stop()
-		s.afterEnd()
-	})
 	return true
 }
 

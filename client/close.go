@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"runtime/debug"
 	"slices"
 	"time"
 )
@@ -32,11 +33,11 @@ func (c *Client) Close(ctx context.Context) error {
 	if c.routes != nil {
 		defer c.routes.members.close()
 	}
-	caller, inside := goroutineID(), false
+	caller, inside := debug.Stack(), false
 	blocks := make(map[*Session]*block)
 	for _, s := range sessions {
 		if b := s.stopHolders(); b != nil {
-			blocks[s], inside = b, inside || b.runsOn(caller)
+			blocks[s], inside = b, inside || b.runsIn(caller)
 		}
 	}
 	return each(sessions, func(s *Session) error {

@@ -121,7 +121,7 @@ func TestLateRenewalDoesNotReviveALifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 10 * time.Second
 		c := &testClock{began: time.Now()}
-		l := newLifetime(&suspendCheck{clock: c.now}, 0, ttl)
+		l := startLifetime(&suspendCheck{clock: c.now}, 0, ttl)
 		defer l.end(ErrClosed)
 		synctest.Wait()
 		c.stopped.Store(int64(ttl))

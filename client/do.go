@@ -111,7 +111,7 @@ func (c *Client) sessionFor(ctx context.Context, ttl time.Duration, name string,
 	if !found {
 		s, err = c.openFor(ctx, ttl, name, wait)
 	} else if err = c.conns.cluster.Admit(ctx, "", 0); err == nil {
-		s, err = c.newSession(idle)
+		s, err = c.newSession(idle, c.clock())
 	}
 	if err != nil {
 		return nil, err

@@ -20,23 +20,45 @@ type lifetime struct {
 	// resumed gets a signal after a system suspend.
 	resumed chan struct{}
 
+	suspend *suspendCheck
+
+	// mu protects the remaining fields.
 	mu sync.Mutex
-	// until is when the lease may have ended, by the clock, and timer fires then. Protected
-	// by mu.
+	// until is when the lease may have ended, by the clock. timer fires then, or at the reminder's time.
 	until time.Duration
 	timer *time.Timer
+	// reminder is nil once it has been called.
+	reminder func()
+	remindAt time.Duration
+	// ended is called after the end. It may be nil.
+	ended func()
 }
 
 // newLifetime returns one that lasts for a lease that was granted or renewed by a request
-// sent at a time, with a time to live.
+// sent at a time, with a time to live. The caller must start it.
 func newLifetime(c *suspendCheck, sent, ttl time.Duration) *lifetime {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l := &lifetime{Context: ctx, cancel: cancel, clock: c.clock, resumed: make(chan struct{}, 1), until: sent + safe(ttl)}
+	return &lifetime{Context: ctx, cancel: cancel, clock: c.clock, suspend: c, resumed: make(chan struct{}, 1), until: sent + safe(ttl)}
+}
+
+// start sets the timer. It has reminder called at a time unless the lifetime ends sooner, and ended after the end, each on a
+// new goroutine. Both may be nil.
+func (l *lifetime) start(now, remindAt time.Duration, reminder, ended func()) {
+	l.suspend.add(l)
 	l.mu.Lock()
-	l.timer = time.AfterFunc(l.until-l.clock(), l.check)
-	l.mu.Unlock()
-	c.add(l)
-	return l
+	defer l.mu.Unlock()
+	l.reminder, l.remindAt, l.ended = reminder, remindAt, ended
+	l.timer = time.AfterFunc(l.nextCheckLocked()-now, l.check)
+	if l.Context.Err() != nil {
+		l.finishLocked()
+	}
+}
+
+func (l *lifetime) nextCheckLocked() time.Duration {
+	if l.reminder != nil {
+		return min(l.remindAt, l.until)
+	}
+	return l.until
 }
 
 // marginParts is how many parts of a time to live there are, of which one is left out: the
@@ -57,24 +79,49 @@ func (l *lifetime) renewed(sent, ttl time.Duration) {
 	l.until = max(l.until, sent+safe(ttl))
 }
 
-// check ends the context if it is time, and otherwise sets the timer by the clock.
+// check ends the context or calls the reminder if it is time, and sets the timer by the clock.
 func (l *lifetime) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	left := l.until - l.clock()
-	if left <= 0 || l.Context.Err() != nil {
-		l.cancel(ErrExpired)
+	now := l.clock()
+	if now >= l.until {
+		l.endLocked(ErrExpired)
+	}
+	if l.Context.Err() != nil || l.timer == nil {
 		return
 	}
-	l.timer.Reset(left)
+	if l.reminder != nil && now >= l.remindAt {
+		go l.reminder()
+		l.reminder = nil
+	}
+	l.timer.Reset(l.nextCheckLocked() - now)
 }
 
 // end ends the context for a reason.
 func (l *lifetime) end(cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.timer.Stop()
+	l.endLocked(cause)
+}
+
+func (l *lifetime) endLocked(cause error) {
+	if l.Context.Err() != nil {
+		return
+	}
 	l.cancel(cause)
+	if l.timer != nil { // otherwise start finishes
+		l.finishLocked()
+	}
+}
+
+func (l *lifetime) finishLocked() {
+	l.timer.Stop()
+	go func() {
+		l.suspend.remove(l)
+		if l.ended != nil {
+			l.ended()
+		}
+	}()
 }
 
 // left returns for how long the lease certainly lasts, without another renewal.

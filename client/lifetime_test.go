@@ -21,7 +21,7 @@ func (c *testClock) now() time.Duration { return time.Since(c.began) + time.Dura
 func TestLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
+		l := startLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		time.Sleep(9 * time.Second)
 		if l.Err() != nil {
 			t.Fatal("over after 9 of 10 s")
@@ -53,7 +53,7 @@ func TestLifetime(t *testing.T) {
 func TestLifetimeOfTheStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
+		l := startLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		defer l.end(ErrClosed)
 		derived, cancel := context.WithCancel(l)
 		defer cancel()
@@ -73,7 +73,7 @@ func TestLifetimeOfTheStopped(t *testing.T) {
 func TestDoneAfterSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		done := newLifetime(&suspendCheck{clock: c.now}, 0, time.Minute).Done()
+		done := startLifetime(&suspendCheck{clock: c.now}, 0, time.Minute).Done()
 		time.Sleep(time.Second)
 		c.stopped.Store(int64(time.Hour))
 		resumed := time.Now()
@@ -94,9 +94,9 @@ func TestLifetimesEndOnTimeAfterBriefSuspend(t *testing.T) {
 			var done []<-chan struct{}
 			ttls := []time.Duration{5 * time.Second, 7 * time.Second, time.Minute}
 			for _, ttl := range ttls {
-				done = append(done, newLifetime(shared, sent, ttl).Done())
+				done = append(done, startLifetime(shared, sent, ttl).Done())
 			}
-			newLifetime(shared, sent, time.Hour).end(ErrClosed)
+			startLifetime(shared, sent, time.Hour).end(ErrClosed)
 			c.stopped.Add(int64(3333 * time.Millisecond))
 			for i, ttl := range ttls {
 				if <-done[i]; c.now()-sent != safe(ttl) {
@@ -116,7 +116,7 @@ func TestLifetimesEndOnTimeAfterBriefSuspend(t *testing.T) {
 func TestLifetimeEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
+		l := startLifetime(&suspendCheck{clock: c.now}, 0, 10*time.Second)
 		l.end(ErrClosed)
 		l.end(ErrExpired)
 		if !errors.Is(context.Cause(l), ErrClosed) || !errors.Is(l.Err(), context.Canceled) {
@@ -130,7 +130,7 @@ func TestLifetimeEnds(t *testing.T) {
 func TestLifetimeTimerAndClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testClock{began: time.Now()}
-		l := newLifetime(&suspendCheck{clock: c.now}, c.now(), 10*time.Second)
+		l := startLifetime(&suspendCheck{clock: c.now}, c.now(), 10*time.Second)
 		c.stopped.Add(int64(-time.Second)) // the clock has lost a second against the timer
 		synctest.Sleep(9600 * time.Millisecond)
 		if l.Err() != nil {
@@ -154,4 +154,28 @@ func TestSystemClockRuns(t *testing.T) {
 	if gone := wallClock() - before; gone < time.Millisecond {
 		t.Errorf("a millisecond took %v of the wall clock", gone)
 	}
+}
+
+func startLifetime(c *suspendCheck, sent, ttl time.Duration) *lifetime {
+	l := newLifetime(c, sent, ttl)
+	l.start(c.clock(), 0, nil, nil)
+	return l
+}
+
+func TestLifetimeRemindsAfterASuspend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, calls := &testClock{began: time.Now()}, make(chan string, 2)
+		l := newLifetime(&suspendCheck{clock: c.now}, 0, time.Hour)
+		l.start(0, time.Minute, func() { calls <- "reminder" }, func() { calls <- "ended" })
+		synctest.Sleep(time.Second)
+		c.stopped.Store(int64(time.Minute))
+		synctest.Sleep(checkInterval)
+		if len(calls) != 1 || <-calls != "reminder" {
+			t.Error("the reminder is not called on time")
+		}
+		l.end(ErrClosed)
+		if got := <-calls; got != "ended" {
+			t.Errorf("the end has called %q", got)
+		}
+	})
 }

@@ -51,7 +51,7 @@ func (c *Client) openFor(ctx context.Context, ttl time.Duration, name string, aw
 	if resp.span != nil {
 		l.kind = &sessionKind{span: leaderhint.Span{Start: string(resp.span.GetStart()), End: string(resp.span.GetEnd())}, asked: ttl}
 	}
-	return c.newSession(l)
+	return c.newSession(l, c.clock())
 }
 
 // sessionLease is the lease of a session that is about to start.
@@ -67,8 +67,8 @@ type sessionLease struct {
 	reused bool
 }
 
-// newSession starts to renew a lease.
-func (c *Client) newSession(l sessionLease) (*Session, error) {
+// newSession starts a session on a lease.
+func (c *Client) newSession(l sessionLease, now time.Duration) (*Session, error) {
 	s := &Session{c: c, id: l.id, ttl: l.ttl, kind: l.kind, reused: l.reused, slots: make(map[string]*slot)}
 	s.node.Store(l.node)
 	s.life = newLifetime(c.conns.suspend, l.renewed, s.ttl)
@@ -78,7 +78,16 @@ func (c *Client) newSession(l sessionLease) (*Session, error) {
 		s.life.end(ErrClosed) // the lease has no keys and expires by itself
 		return nil, ErrClosed
 	}
-	s.start(s.renew)
+	// Most sessions of one lock end before they need the renewer. A reused lease may be due already, but its acquire renews it.
+	renewFrom := l.renewed + s.ttl/20
+	if l.reused {
+		renewFrom = now + s.ttl/20
+	}
+	stop := context.AfterFunc(c.conns.alive, func() { s.life.end(ErrClosed) })
+	s.life.start(now, renewFrom, func() { s.start(s.renew) }, func() {
+		stop()
+		s.afterEnd()
+	})
 	return s, nil
 }
 

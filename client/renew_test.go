@@ -43,7 +43,7 @@ func TestLifetimesShareOneSuspendCheck(t *testing.T) {
 		c := &testClock{began: time.Now()}
 		shared := &suspendCheck{clock: func() time.Duration { reads.Add(1); return c.now() }}
 		for range 4000 {
-			newLifetime(shared, 0, time.Minute)
+			startLifetime(shared, 0, time.Minute)
 		}
 		reads.Store(0)
 		if time.Sleep(10*checkInterval + checkInterval/2); reads.Load() != 10 {
@@ -62,7 +62,7 @@ func TestAlarmReplacesPolling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var alarms atomic.Int64
 		c, resume := &testClock{began: time.Now()}, make(chan struct{})
-		done := newLifetime(&suspendCheck{clock: c.now, alarm: func(ctx context.Context, d time.Duration) bool {
+		done := startLifetime(&suspendCheck{clock: c.now, alarm: func(ctx context.Context, d time.Duration) bool {
 			alarms.Add(1)
 			select {
 			case <-time.After(d):

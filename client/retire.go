@@ -10,9 +10,9 @@ import (
 //
 // Invariant: a session never revokes a lease that has become idle. Its successful revocation stands for that.
 func (s *Session) retire(ctx context.Context, g *Grant) *revocation {
-	sound := s.sole && s.life.Err() == nil && (g == nil || errors.Is(g.ended(), ErrReleased))
+	sound := s.sole && (g == nil || errors.Is(g.ended(), ErrReleased))
 	s.mu.Lock()
-	sound = sound && !s.closing && !s.doubted
+	sound = sound && !s.closing && !s.doubted && s.life.Context.Err() == nil
 	s.endLocked()
 	if !sound {
 		defer s.mu.Unlock()
