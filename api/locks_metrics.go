@@ -17,6 +17,9 @@ import (
 // measureAcquire records the result of a lock API request.
 func (s *locksService) measureAcquire(ctx context.Context, r *latchkeyv1.AcquireRequest, began time.Time, grants []*lock.Grant, err error) {
 	outcome := outcomeOf(ctx, err)
+	if outcome == lockmetrics.Timeout && r.GetCandidateValue() != nil {
+		return // the candidate stays in the queue, and asks again
+	}
 	if outcome == lockmetrics.Timeout && r.GetBlockTimeMs() == 0 {
 		outcome = lockmetrics.Busy
 	}
