@@ -17,7 +17,7 @@ import pytest
 
 import latchkey
 from latchkey import _listener, _renewer, _session, _transport
-from latchkey._responses import ACQUIRE
+from latchkey._responses import ACQUIRE, OPEN_SESSION
 
 PATIENCE = 60
 
@@ -190,9 +190,8 @@ def ordered_endpoints(monkeypatch):
 @pytest.fixture(scope="session")
 def server():
     with contextlib.closing(Server("--initial-splits=m")) as server:
-        # A new cluster rejects a minimum hold until it has raised its version.
-        probe = {"lock_key": "probe", "client_id": "probe", "lease_time_ms": 1000, "hold_at_least_ms": 1}
-        eventually(lambda: server.http.post(ACQUIRE, json=probe).status_code == 200)
+        # A new cluster offers neither minimum holds nor reuse until it has raised its version.
+        eventually(lambda: "span" in server.post(OPEN_SESSION, lock_key="probe", ttl_ms=2000))
         yield server
 
 

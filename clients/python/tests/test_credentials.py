@@ -10,7 +10,7 @@ import pytest
 from conftest import PATIENCE, eventually
 
 import latchkey
-from latchkey import _credentials, _keys, _waiting
+from latchkey import _credentials, _election, _keys, _waiting
 
 
 @pytest.fixture
@@ -41,6 +41,7 @@ def await_calls(callback, count):
 
 def test_rotation(guarded, client, callback, name, fast_renewals, monkeypatch):
     monkeypatch.setattr(_waiting, "REFRESH_INTERVAL", 0.1)
+    monkeypatch.setattr(_election, "POLL", 0.1)
     monkeypatch.setattr(_keys, "WATCH_INTERVAL", 0.05)
     monkeypatch.setattr(_keys, "POLL_INTERVAL", 0.05)
     with ThreadPoolExecutor() as pool, client:

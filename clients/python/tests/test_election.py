@@ -94,7 +94,7 @@ def test_candidate_whose_key_was_deleted_does_not_lead(server, client, pool, nam
 
 
 def test_lost_response_creates_one_candidate(server, proxy, pool, name):
-    proxy.lose_response_to = "/v3/kv/txn"
+    proxy.lose_response_to = "candidate_value"
     with latchkey.Client(proxy.address, request_timeout=PATIENCE) as client:
         leading = pool.submit(client.lead, name, lambda grant: grant.token)
         (token,) = eventually(lambda: server.tokens(name))

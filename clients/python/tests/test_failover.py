@@ -10,7 +10,7 @@ import latchkey
 from latchkey import _lifetime, _waiting
 from latchkey._calls import Rank
 from latchkey._pacing import Lease
-from latchkey._responses import RENEW_SESSION, VALIDATE
+from latchkey._responses import VALIDATE
 
 
 @pytest.fixture
@@ -25,11 +25,11 @@ def test_cancelled_renewal_keeps_its_connection(proxy, monkeypatch):
     monkeypatch.setattr("latchkey._pacing.MIN_PATIENCE", PATIENCE)
 
     async def run(transport):
-        renewal = RENEW_SESSION, {"session_id": "1"}, Lease(600, 600), Rank.WAITER
-        await transport.renew(*renewal)
+        renewal = {"session_id": "1"}, Lease(600, 600), Rank.WAITER, None
+        await transport.renewals.renew(*renewal)
         proxy.flowing.clear()
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(transport.renew(*renewal), 0.1)
+            await asyncio.wait_for(transport.renewals.renew(*renewal), 0.1)
         proxy.flowing.set()
         await asyncio.to_thread(eventually, lambda: transport._pools[0]._idle[False])
         return await transport.fetch(VALIDATE, {"lock_key": "free", "fencing_token": 1})
@@ -73,9 +73,13 @@ def test_acquire_with_a_lost_response_takes_one_hold(server, proxy, name, timeou
         assert [entry["holds"] for entry in server.queue(name)["holders"]] == [1]
 
 
-def test_duplicate_after_the_release_is_rejected(server, proxy, name):
-    with latchkey.Client(proxy.address) as client, client.lock(name):
-        pass
+def test_delayed_attempt_is_rejected_after_the_release(server, proxy, name):
+    proxy.lose_request_to = '"block_time_ms": 0'
+    with ThreadPoolExecutor() as pool, latchkey.Client(proxy.address, request_timeout=PATIENCE) as client:
+        acquiring = pool.submit(client.acquire, name, timeout=0)
+        eventually(lambda: proxy.acquires)
+        proxy.lose_request_to = None
+        acquiring.result(PATIENCE).release()
     assert server.http.post("/api/v1/locks/acquire", json=json.loads(proxy.acquires[0])).status_code == 403
     assert server.queue(name)["holders"] == []
 

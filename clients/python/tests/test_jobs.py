@@ -264,7 +264,7 @@ def test_leader_that_fails_before_its_job_does_not_campaign_again(server, name, 
                 await client.lead(name, work, ttl=600)
             assert server.tokens(name)
             job.finish.set()
-        assert server.tokens(name) == []
+        await asyncio.to_thread(eventually, lambda: not server.tokens(name))
 
     asyncio.run(main())
 

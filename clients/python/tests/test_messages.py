@@ -9,7 +9,7 @@ import pytest
 from conftest import PATIENCE, Proxy, eventually
 
 import latchkey
-from latchkey._responses import OPEN_SESSION, RENEW_SESSION, TXN
+from latchkey._responses import ACQUIRE, OPEN_SESSION, RENEW_SESSION
 
 
 @pytest.mark.parametrize(
@@ -38,13 +38,8 @@ def test_minimum_above_the_servers_limit_is_logged(server, client, name, caplog,
     eventually(lambda: "exceeds the server's limit of 365 days" in caplog.text)
 
 
-@pytest.mark.parametrize(
-    "response",
-    [(413, "Request Entity Too Large"), (400, {"code": 3, "message": "http: request body too large"})],
-    ids=["proxy", "gateway"],
-)
-def test_oversized_body_ends_a_candidate(endpoint, name, response):
-    endpoint.responses[TXN] = response
+def test_body_that_a_proxy_rejects_ends_a_candidate(endpoint, name):
+    endpoint.responses[ACQUIRE] = 413, "Request Entity Too Large"
     with latchkey.Client(endpoint.address) as client, pytest.raises(latchkey.RequestError, match="too large"):
         client.elect(name).wait_leader(PATIENCE)
 

@@ -3,7 +3,6 @@
 import pytest
 
 import latchkey
-from latchkey._responses import Response
 
 SESSION = "/api/v1/sessions"
 TOO_MANY = 429, {"error": "etcdserver: too many requests"}
@@ -30,15 +29,6 @@ def test_write_rate_of_a_campaign_is_retried(server, client, name):
     server.post("/api/v1/quotas/set", prefix=name, max_writes_per_second=1)
     for _ in range(2):
         client.lead(name, lambda _: None)
-
-
-def test_full_quota_is_recognized_by_its_fields():
-    text = "latchkey: quota exceeded"
-    full = {"code": 8, "message": text}
-    rate = full | {"details": [{"@type": "type.googleapis.com/google.rpc.RetryInfo"}]}
-    assert Response(429, full, 0).quota_full
-    for body in rate, {"error": text}, {"code": 8, "message": "the proxy's limit", "details": 1}:
-        assert not Response(429, body, 0).quota_full
 
 
 def test_full_quota_is_final(server, client, name):

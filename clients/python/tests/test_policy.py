@@ -267,7 +267,7 @@ async def test_foreign_endpoint_gets_no_token(model):
 )
 @virtual
 async def test_renewal_schedule(model, ttl, took, granted, due):
-    session = types.SimpleNamespace(ttl=ttl, tokens={}, _granted_at=granted)
+    session = types.SimpleNamespace(ttl=ttl, tokens={}, _granted_at=granted, _transport=model.transport(None))
     model.engine.loop.call_at(granted, session.tokens.update, {"lock": 1})
     await asyncio.sleep(took)
     await Renewer._await_renewal(session, 0)

@@ -10,7 +10,7 @@ import pytest
 from conftest import PATIENCE, eventually, run_program
 
 import latchkey
-from latchkey._responses import RENEW_SESSION
+from latchkey._responses import RENEW
 
 pytestmark = pytest.mark.usefixtures("fast_renewals")
 each_action = pytest.mark.parametrize("action", ["step_down", "close", "close the client"])
@@ -21,8 +21,8 @@ def renewed_tokens(server, endpoint, name):
     """Returns a function that waits for further renewals, and then reads the leader's token."""
 
     def read():
-        count = endpoint.paths.count(RENEW_SESSION)
-        eventually(lambda: endpoint.paths.count(RENEW_SESSION) > count + 2 or not server.tokens(name))
+        count = endpoint.paths.count(RENEW)
+        eventually(lambda: endpoint.paths.count(RENEW) > count + 2 or not server.tokens(name))
         return server.tokens(name)
 
     return read

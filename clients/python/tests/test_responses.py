@@ -1,4 +1,4 @@
-"""Endpoints that are not Latchkey, and the responses of earlier servers."""
+"""Endpoints that are not Latchkey."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,7 +10,7 @@ import latchkey
 SESSION, ACQUIRE, CLOSE = "/api/v1/sessions", "/api/v1/locks/acquire", "/api/v1/sessions/close"
 RENEW, RENEW_SESSION = "/api/v1/locks/renew", "/api/v1/sessions/renew"
 VALIDATE, LOGIN = "/api/v1/locks/validate", "/v3/auth/authenticate"
-TXN, RANGE, WATCH = "/v3/kv/txn", "/v3/kv/range", "/v3/watch"
+RELEASE, RANGE, WATCH = "/api/v1/locks/release", "/v3/kv/range", "/v3/watch"
 
 FOREIGN = [
     (200, {"status": "ok"}),
@@ -34,11 +34,12 @@ def test_foreign_response_is_no_renewal(endpoint, client, name):
 
 
 @pytest.mark.parametrize("response", FOREIGN, ids=str)
-@pytest.mark.parametrize("path", [SESSION, ACQUIRE, RENEW, VALIDATE, CLOSE])
+@pytest.mark.parametrize("path", [SESSION, ACQUIRE, RENEW, RELEASE, VALIDATE, CLOSE])
 def test_foreign_response_fails_over(server, endpoint, name, fast_renewals, path, response):
     endpoint.responses[path] = response
     with latchkey.Client([endpoint.address, server.address], user="worker", password="secret") as client:
-        with client.lock(name, ttl=600) as grant:
+        # A session with such a TTL is not reused.
+        with client.lock(name, ttl=6000 if path in (VALIDATE, CLOSE) else 600) as grant:
             assert server.tokens(name) == [grant.token]
             if path == RENEW:
                 eventually(
@@ -73,17 +74,8 @@ def test_foreign_login_fails_over(server, endpoint, name, response):
         assert client.acquire(name).held
 
 
-def test_renewal_of_an_earlier_server(endpoint, name, fast_renewals):
-    """Its response has no session_id."""
-    endpoint.responses[RENEW] = 200, {"renewed": True, "lease_time_ms": 600000, "new_expires_at": 1}
-    with latchkey.Client(endpoint.address) as client:
-        client.acquire(name, ttl=600)
-        eventually(lambda: endpoint.paths.count(RENEW) > 1)
-        assert RENEW not in client._core.transport.last_failure
-
-
 def test_release_is_repeated_after_an_outage(server, endpoint, name, caplog):
-    endpoint.responses[CLOSE] = 503, {}
+    endpoint.responses = dict.fromkeys([RELEASE, CLOSE], (503, {}))
     with latchkey.Client(endpoint.address, request_timeout=1) as client:
         with client.lock(name, ttl=600):
             pass
@@ -98,27 +90,30 @@ def test_session_is_opened_on_the_shard_of_its_lock(endpoint, name):
 
 
 @pytest.mark.parametrize("response", FOREIGN, ids=str)
-@pytest.mark.parametrize("path", [TXN, RANGE])
+@pytest.mark.parametrize("path", [ACQUIRE, RANGE])
 def test_foreign_response_elects_nobody(server, endpoint, name, path, response):
     endpoint.responses[path] = response
     with latchkey.Client([endpoint.address, server.address]) as client:
-        assert client.lead(name, lambda grant: server.tokens(name) == [grant.token])
+        assert client.lead(
+            name, lambda grant: [client.leader(name).token, *server.tokens(name)] == [grant.token] * 2
+        )
 
 
-def test_election_without_watches(server, endpoint, client, name):
+def test_observer_without_watches(endpoint, client, name):
     """A proxy may buffer or reject them."""
     endpoint.responses[WATCH] = 404, {}
     with latchkey.Client(endpoint.address) as other, ThreadPoolExecutor() as pool:
-        with client.lock(name):
-            leading = pool.submit(other.lead, name, lambda grant: grant.token)
-            eventually(lambda: WATCH in endpoint.paths)
-            (waiter,) = server.await_waiters(name, 1)
-        assert leading.result(PATIENCE) == waiter["fencing_token"]
+        leaders = other.observe(name)
+        assert next(leaders) is None
+        changed = pool.submit(next, leaders)
+        eventually(lambda: WATCH in endpoint.paths)
+        token = client.elect(name).wait_leader(PATIENCE)
+        assert changed.result(PATIENCE).token == token
 
 
 @pytest.mark.parametrize("response", [(403, {"message": "Forbidden"}), (503, {})], ids=str)
-def test_failed_validation_still_releases(server, endpoint, name, caplog, response):
-    endpoint.responses[VALIDATE] = response
+def test_failed_check_still_releases(server, endpoint, name, caplog, response):
+    endpoint.responses[RELEASE] = response
     with latchkey.Client(endpoint.address, request_timeout=4) as client:
         with client.lock(name, ttl=600):
             pass

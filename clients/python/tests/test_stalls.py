@@ -8,7 +8,12 @@ import pytest
 from conftest import PATIENCE, eventually
 
 import latchkey
-from latchkey import _calls, _lifetime, _renewer, _responses, _session, _transport, _waiting
+from latchkey import _calls, _lifetime, _renewals, _renewer, _responses, _session, _transport, _waiting
+
+
+@pytest.fixture(autouse=True)
+def single_renewals(monkeypatch):
+    monkeypatch.setattr(_renewals, "MAX_BATCH", 1)
 
 
 @pytest.fixture

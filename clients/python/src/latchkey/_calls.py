@@ -103,6 +103,19 @@ class Calls:
             await asyncio.sleep(min(pause, call.pace(self._now())))
             evictions += 1
 
+    @property
+    def congested(self) -> bool:
+        """Whether a new call would have to wait for its turn."""
+        return self._windows[Rank.INITIAL].congested
+
+    async def await_turn(self) -> None:
+        """Return when an initial call could start."""
+        window, slot = self._windows[Rank.INITIAL], Slot(lambda: None, math.inf)
+        try:
+            await window.enter(slot, (0, Rank.INITIAL, math.inf))
+        finally:
+            window.leave(slot)
+
     async def _take_turn(self, call: Call) -> Response | None:
         attempts, onward = call.attempts, True
         self._start(call, 1, Use.ANY)
@@ -111,7 +124,7 @@ class Calls:
             self._schedule_probe()
             if won := await attempts.result(min(call.retry_at, call.silent_at, paced_at)):
                 await self._finish(call, won[0])
-                return won[1]
+                return won[1] if call.count == 1 else won[1]._replace(repeated=True)
             now = self._now()
             for sent, error in attempts.failed:
                 call.refused = isinstance(error, Refused)

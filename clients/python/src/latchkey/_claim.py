@@ -1,16 +1,29 @@
 """What a session waits for and then holds."""
 
 import abc
+import base64
 import math
-from typing import NamedTuple, SupportsFloat
+from typing import NamedTuple, Self, SupportsFloat
 
-from ._calls import Rank
 from ._errors import LockLost
-from ._pacing import Lease
-from ._responses import RENEW_SESSION, Response
+from ._responses import Json, Response
 from ._transport import Transport
 
 Tokens = dict[str, int]  # fencing tokens by name
+
+
+class Span(NamedTuple):
+    """The keys that a session's shard owns. An empty end is unbounded."""
+
+    start: bytes
+    end: bytes
+
+    @classmethod
+    def parse(cls, span: Json) -> Self:
+        return cls(base64.b64decode(span.get("start") or ""), base64.b64decode(span.get("end") or ""))
+
+    def contains(self, key: bytes) -> bool:
+        return self.start <= key and (not self.end or key < self.end)
 
 
 class SessionId(NamedTuple):
@@ -18,6 +31,7 @@ class SessionId(NamedTuple):
 
     id: str
     cluster: str | None  # None if the node that opened it has named none
+    span: Span | None = None  # None unless it is reusable
 
 
 class Claim(abc.ABC):
@@ -32,6 +46,11 @@ class Claim(abc.ABC):
     server_keeps_minimum = False
     # Whether the server may have started a minimum, even if no grant has arrived.
     may_have_minimum = False
+    # Whether it may use an idle session, and leave its own for the next claim.
+    reuses_session = False
+    # Whether its latest acquire had `sole_lock` and one attempt, which was granted or refused.
+    leaves_no_stray = False
+    client_id = request_id = ""
 
     def __init__(self, names: list[str], ttl: float, label: str) -> None:
         if not 0 < check_seconds("ttl", ttl) < math.inf:
@@ -40,24 +59,19 @@ class Claim(abc.ABC):
         self.label = label  # for messages
 
     @abc.abstractmethod
-    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
-        """Return when the session holds the claim."""
+    async def acquire(self, transport: Transport, session: SessionId, terms: Json) -> tuple[Tokens, float]:
+        """Wait until the session holds the claim. `terms` are further fields of the request.
 
-    @abc.abstractmethod
-    async def renew(
-        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
-    ) -> float:
-        """Renew the lease, and return when the renewal was sent. Raise LockLost if the name was lost."""
+        Return the tokens, and when the granted request was sent, or 0 unless it has renewed the session.
+        """
 
-
-async def renew_session(transport: Transport, session: SessionId, lease: Lease, rank: Rank) -> float:
-    """Like `Claim.renew`, for the lease alone."""
-    body = {"session_id": session.id}
-    return renewal_time(await transport.renew(RENEW_SESSION, body, lease, rank, session.cluster))
+    def identify(self, name: str, token: int) -> Json:
+        """Return the fields that identify a queue entry in a renewal or a release."""
+        return {"lock_key": name, "client_id": self.client_id, "fencing_token": token}
 
 
 def renewal_time(response: Response) -> float:
-    """Return the result of `Claim.renew` for a response."""
+    """Return when a successful renewal was sent. Raise LockLost if the lock or the session is gone."""
     if response.gone:
         raise LockLost(response.message)._with_code(response.code)
     response.success()
@@ -72,6 +86,6 @@ def check_name(name: object) -> str:
 
 
 def check_seconds(argument: str, value: float) -> float:
-    if not isinstance(value, SupportsFloat):
+    if not isinstance(value, (int, float, SupportsFloat)):  # the protocol's check is slow
         raise TypeError(f"{argument} must be a number of seconds, not {type(value).__name__}")
     return value

@@ -66,6 +66,9 @@ class Clusters:
         self._records[source], self._latest = cluster, source
         self._silent_since.pop(source, None)
 
+    def trusts(self, cluster: str | None) -> bool:
+        return cluster in (None, self._trusted)
+
     async def admit(self, cluster: str | None, took: float) -> None:
         """Raise DifferentClusters unless a session's cluster is trusted. Its request took so many seconds."""
         if cluster is None:

@@ -23,7 +23,8 @@ from ._timers import Alarm
 from ._tls import Channel, ContextSource
 from ._workers import Offload
 
-MAX_IDLE = 16
+# The most idle connections of each kind, if the descriptor limit allows so many.
+MAX_IDLE = 1024
 # Seconds for which an idle connection is kept: less than the 60 s of common proxies.
 IDLE_TIMEOUT = 50.0
 # Seconds to wait for a connection if the host has further addresses.
@@ -274,6 +275,7 @@ class Connections:
         self._offload = Offload(engine)
         self._resolver = Resolver(endpoint.host, endpoint.port)
         self._idle: dict[bool, list[Connection]] = {False: [], True: []}  # by whether they are vital
+        self._max_idle = min(MAX_IDLE, engine.descriptors.for_idle())
         self._draining: asyncio.Task[None] | None = None
         self._expiry = Alarm(engine.timers, self._expire)
         self._expires = False  # whether that alarm is set
@@ -340,7 +342,7 @@ class Connections:
         return None
 
     def _put(self, connection: Connection, idle: list[Connection]) -> None:
-        if len(idle) >= MAX_IDLE or not connection.reusable:
+        if len(idle) >= self._max_idle or not connection.reusable:
             return connection.close()
         connection.idle_since = now = self._engine.loop.time()
         idle.append(connection)

@@ -12,7 +12,6 @@ from typing import Any, Protocol, TypeVar
 
 from ._caller import Caller
 from ._claim import Claim, check_seconds
-from ._cleanup import Cleanups
 from ._closing import await_settled, await_stop
 from ._credentials import Callback, check_credentials
 from ._endpoint import parse_endpoints
@@ -24,6 +23,8 @@ from ._jobs import note_wait
 from ._lifetime import clock
 from ._listener import FLUSH_TIMEOUT, Listener, check_listener
 from ._native import ThreadSleeper
+from ._registry import Registry
+from ._release import Releases
 from ._request import Hold, LockRequest
 from ._session import Session
 from ._tether import Closer, Tether
@@ -112,9 +113,10 @@ class Core:
         self.engine = current_engine()
         self.transport = Transport(self.engine, settings)
         self._endpoints = settings.endpoints
-        self._cleanups = Cleanups(self.transport)
+        self._releases = Releases(self.transport)
+        self._registry = Registry[Session](self._close_if_unused)
         # Only the background thread changes these. Other threads read a copy.
-        self.sessions: set[Session] = set()
+        self.sessions = self._registry.sessions
         self._calls: set[asyncio.Task[None]] = set()
         self.candidates: set[Campaign] = set()
         self._closed = False
@@ -126,7 +128,7 @@ class Core:
         if isinstance(claim, LockRequest):
             claim.nest_in(self._blocking(claim, tether.caller))
             note_wait(claim.waits_until_release_of, self._endpoints)
-        session = Session(self.transport, self._cleanups, claim, tether, self._forget)
+        session = Session(self.transport, self._releases, claim, tether, self._registry)
         try:
             self.engine.submit(lambda: self._start(session))
             yield session
@@ -170,7 +172,7 @@ class Core:
         try:
             return await await_stop(sessions, closer)
         finally:
-            await self._cleanups.close(deadline)
+            await self._releases.close(deadline)
             self._close_if_unused()
             await self.transport.events.flush()
 
@@ -193,16 +195,15 @@ class Core:
             self.engine.warn(
                 "a candidate has not resigned before the exit; its successor waits for the lease"
             )
-        await self._cleanups.close(deadline)
+        await self._releases.close(deadline)
         await self.transport.events.flush()
 
     def _blocking(self, request: LockRequest, caller: Caller) -> Iterator[Hold]:
-        """Yield the caller's locks that nobody else can release. Only the first fetch scans the sessions."""
+        """Yield the caller's locks that nobody else can release. Only the first fetch scans the holders."""
         yield from [
             Hold(held, session.renews)
-            for session in self.sessions.copy()
+            for session in self._registry.holders(request.names)
             if isinstance(held := session.claim, LockRequest)
-            and session.tokens
             and session.tether.caller.is_same(caller)
             and any(map(session.renews, request.names))
             and not (session.tether.exit_skipped or session.tether.extended)
@@ -218,10 +219,6 @@ class Core:
             session.acquired.fail(Closed())
             session.client_closed()
         session.start()
-
-    def _forget(self, session: Session) -> None:
-        self.sessions.discard(session)
-        self._close_if_unused()
 
     def _close_if_unused(self) -> None:
         """Renewals may need the transport's threads, and an exiting interpreter may refuse new ones."""

@@ -18,6 +18,9 @@ RESERVE = 4
 BLOCKING_SHARE = 5 / 8
 # The share that the extra renewals of one client may take.
 RENEWAL_SHARE = 1 / 8
+# The idle connections of one kind that an endpoint may keep: a share of the descriptors, and at least.
+IDLE_SHARE = 1 / 32
+MIN_IDLE = 16
 
 
 def _limit() -> int:
@@ -44,6 +47,10 @@ class Descriptors:
     def for_renewals(self) -> int:
         """Return the number of descriptors that the extra renewals of one client may take."""
         return max(1, int(_limit() * RENEWAL_SHARE))
+
+    def for_idle(self) -> int:
+        """Return the number of idle connections of one kind that an endpoint may keep."""
+        return max(MIN_IDLE, int(_limit() * IDLE_SHARE))
 
     def new_socket(self, family: int, vital: bool) -> socket.socket:
         """Return a non-blocking TCP socket. A vital one may use the reserve."""

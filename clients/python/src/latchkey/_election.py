@@ -1,24 +1,26 @@
-"""Elections with the keys of etcd's `concurrency.Election`.
-
-A candidate writes its own key. etcd's Campaign call would delete it whenever its connection closes.
-"""
+"""Elections with the keys of etcd's `concurrency.Election`. Candidates use the lock API."""
 
 import asyncio
 import base64
 from dataclasses import dataclass
 
 from ._calls import Rank
-from ._claim import Claim, SessionId, Tokens, check_name, renew_session
+from ._claim import Claim, SessionId, Tokens, check_name
 from ._errors import DifferentClusters, Error, LockLost, PermissionDenied, Unavailable
-from ._keys import all_keys, await_change, encode, entry_key
-from ._pacing import Lease
-from ._responses import RANGE, TXN, Json
+from ._keys import all_keys, await_change
+from ._lifetime import clock
+from ._pacing import earlier
+from ._responses import RANGE, Json
 from ._transport import Transport
+from ._waiting import Poll
 
 # The server takes a value with this prefix for an entry of the lock API, which may be shared.
 ENTRY_PREFIX = "latchkey.lock/1 "
 # Seconds between two campaigns, so that a failing one does not spin.
 CAMPAIGN_PAUSE = 0.1
+# Seconds for which a candidate's request waits at the server. The first is short, because it may not arrive.
+FIRST_POLL = 2.0
+POLL = 8.0
 
 
 @dataclass(frozen=True)
@@ -54,50 +56,23 @@ class Candidacy(Claim):
             raise TypeError(f"value must be a str, not {type(value).__name__}")
         if value.startswith(ENTRY_PREFIX):
             raise ValueError(f"value must not start with {ENTRY_PREFIX!r}, which marks the entries of locks")
-        self._name, self._value = name, encode(value)
+        value.encode()  # rejects lone surrogates
+        self._body = {"lock_key": name, "candidate_value": value, "skip_renewal": True}
 
-    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
-        own = entry_key(self._name, session.id)
-        token = await self._enter(transport, own, session)
-        older = {"sort_target": "CREATE", "sort_order": "DESCEND", "max_create_revision": token - 1}
-        query = all_keys(self._name) | older | {"limit": 1, "keys_only": True}
+    async def acquire(self, transport: Transport, session: SessionId, terms: Json) -> tuple[Tokens, float]:
+        body, length = self._body | terms | {"session_id": session.id}, FIRST_POLL
         while True:
-            ahead = await _read(transport, query, session.cluster)
-            # The order matters: a key that exists after all older ones have gone is the leader's.
-            if _token(await _read(transport, own, session.cluster)) != token:
-                raise self._deleted()
-            if not ahead.get("kvs"):
-                return {self._name: token}
-            await await_change(transport, {"key": ahead["kvs"][0]["key"]}, ahead, session.cluster)
-
-    async def _enter(self, transport: Transport, own: Json, session: SessionId) -> int:
-        """Create the candidate's key unless an earlier attempt has, and return its create revision."""
-        request = {
-            "compare": [own | {"target": "CREATE", "result": "EQUAL", "create_revision": 0}],
-            "success": [{"request_put": own | {"value": self._value, "lease": str(int(session.id, 16))}}],
-            "failure": [{"request_range": own}],
-        }
-        response = await transport.call(TXN, request, Rank.STEP, session.cluster)
-        if response.message == "etcdserver: requested lease not found":
-            raise self._deleted()
-        body = response.success()
-        if body.get("succeeded"):
-            return int(body["header"]["revision"])
-        return _token(body["responses"][0]["response_range"])
-
-    async def renew(
-        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
-    ) -> float:
-        own = entry_key(self._name, session.id)
-        read = transport.renew(RANGE, own, lease, Rank.HOLDER, session.cluster)
-        with transport.engine.spawning([read]) as (reading,):
-            sent = await renew_session(transport, session, lease, Rank.HOLDER)
-            if _token((await reading).success()) != token:
-                raise self._deleted()
-            return sent
-
-    def _deleted(self) -> LockLost:
-        return LockLost(f"the candidate's key in election {self._name!r} was deleted, or its lease ended")
+            try:
+                response = await Poll(transport, body, clock() + earlier(length), session.cluster).response()
+            except PermissionDenied as error:
+                await _pause_after(transport, error)
+                continue
+            if response.gone:
+                message = f"the candidate's key in election {self.names[0]!r} was deleted, or its lease ended"
+                raise LockLost(message)._with_code(response.code)
+            if response.body.get("acquired") is not False:
+                return {self.names[0]: response.success()["fencing_token"]}, 0
+            length = POLL
 
 
 async def read_leader(transport: Transport, name: str) -> Leader | None:
@@ -107,34 +82,38 @@ async def read_leader(transport: Transport, name: str) -> Leader | None:
 async def next_leader(transport: Transport, name: str, seen: list[Leader | None]) -> Leader | None:
     """Return the leader as soon as it is not in `seen`. Retry while the cluster is unavailable."""
     while True:
-        read = await _read(transport, _oldest(name), None, Rank.STEP if seen else Rank.INITIAL)
+        read = await _read(transport, _oldest(name), Rank.STEP if seen else Rank.INITIAL)
         if (leader := _leader(read)) not in seen:
             return leader
         keys = {"key": read["kvs"][0]["key"]} if leader else all_keys(name)
-        await await_change(transport, keys, read, None)
+        await await_change(transport, keys, read)
 
 
-async def _read(transport: Transport, query: Json, cluster: str | None, rank: Rank = Rank.STEP) -> Json:
+async def _read(transport: Transport, query: Json, rank: Rank) -> Json:
     while True:
         try:
-            return await transport.fetch(RANGE, query, rank, cluster)
+            return await transport.fetch(RANGE, query, rank)
         except Error as error:
-            if not is_transient(error):
-                raise
-            if isinstance(error, PermissionDenied):
-                transport.engine.warn(f"logging in again: {error}")
-            await asyncio.sleep(CAMPAIGN_PAUSE)
+            await _pause_after(transport, error)
+
+
+async def _pause_after(transport: Transport, error: Error) -> None:
+    """Wait before a retry, or raise a permanent error."""
+    if not is_transient(error):
+        raise error
+    if isinstance(error, PermissionDenied):
+        transport.engine.warn(f"logging in again: {error}")
+    await asyncio.sleep(CAMPAIGN_PAUSE)
 
 
 def _oldest(name: str) -> Json:
     return all_keys(name) | {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
 
 
-def _token(read: Json) -> int:
-    return int(read["kvs"][0]["create_revision"]) if read.get("kvs") else 0
-
-
 def _leader(read: Json) -> Leader | None:
     if not read.get("kvs"):
         return None
-    return Leader(base64.b64decode(read["kvs"][0].get("value", "")).decode(errors="replace"), _token(read))
+    key = read["kvs"][0]
+    return Leader(
+        base64.b64decode(key.get("value", "")).decode(errors="replace"), int(key["create_revision"])
+    )

@@ -1,4 +1,4 @@
-"""Reads and watches the keys of a queue through etcd's JSON gateway."""
+"""Watches the keys of an election for its observers, through etcd's JSON gateway."""
 
 import asyncio
 import base64
@@ -19,23 +19,12 @@ def encode(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def entry_key(name: str, session_id: str) -> Json:
-    """Return the range of a session's entry in a queue."""
-    return {"key": encode(f"{name}/{int(session_id, 16):x}")}
-
-
-def hold_keys(name: str, session_id: str) -> Json:
-    """Return the range of the keys that keep a session's minimum hold."""
-    stem = f"{name}/{int(session_id, 16):x}-hold"
-    return {"key": encode(stem + "-"), "range_end": encode(stem + ".")}
-
-
 def all_keys(name: str) -> Json:
     """Return the range of all keys under `name/`."""
     return {"key": encode(name + "/"), "range_end": encode(name + "0")}
 
 
-async def await_change(transport: Transport, keys: Json, read: Json, cluster: str | None) -> None:
+async def await_change(transport: Transport, keys: Json, read: Json) -> None:
     """Return when the keys may have changed after a read, and after a few seconds at the latest."""
     began, patience = clock(), max(POLL_INTERVAL, transport.pacing.patience)
     request = {"create_request": keys | {"start_revision": int(read["header"]["revision"]) + 1}}
@@ -43,7 +32,7 @@ async def await_change(transport: Transport, keys: Json, read: Json, cluster: st
         with contextlib.suppress(OSError):  # includes the timeout
             async with (
                 asyncio.timeout(patience) as limit,
-                transport.stream(WATCH, request, cluster) as stream,
+                transport.stream(WATCH, request) as stream,
             ):
                 status, connection = stream
                 received = b""

@@ -11,7 +11,8 @@ POLL_INTERVAL = 0.01
 
 
 def _patched_by(patcher: str, question: str) -> Any:
-    module = sys.modules.get(patcher)
+    if (module := sys.modules.get(patcher)) is None:
+        return None
     is_patched = getattr(module, question, None)  # the module may still be loading
     return module if is_patched and any(map(is_patched, ("socket", "thread", "threading"))) else None
 

@@ -17,10 +17,12 @@ MEMORY = 15.0
 RETRY_PAUSE = 0.1
 MAX_RETRY_PAUSE = 1.0
 MAX_REFUSAL_PAUSE = 2.0
+# The least share of a delay that `earlier` returns.
+EARLIEST = 0.85
 
 
 def earlier(delay: float) -> float:
-    return delay * random.uniform(0.85, 1)
+    return delay * random.uniform(EARLIEST, 1)
 
 
 def later(delay: float) -> float:
@@ -60,11 +62,17 @@ class Pacing:
         self._now = now
         self._latency = self._interval = 0.0
         self._observed = self._probed = self._moved = self._wary_until = -math.inf
+        self._recent = math.inf, math.inf  # the last two latencies
         self.probe_at = -math.inf
 
     @property
     def latency(self) -> float:
         return self._latency if self._now() < self._observed + MEMORY else 0.0
+
+    @property
+    def steady_latency(self) -> float:
+        """The latency without a single slow response, such as that to a large batch."""
+        return min(self.latency, *self._recent)
 
     @property
     def patience(self) -> float:
@@ -74,6 +82,7 @@ class Pacing:
     def observe(self, took: float, patience: float) -> None:
         """Record a latency. The patience dates from the request, so that one stall counts once."""
         self._latency, self._observed = max(min(took, patience), self.latency / 2), self._now()
+        self._recent = self._recent[1], took
 
     def probed(self) -> None:
         now = self._now()

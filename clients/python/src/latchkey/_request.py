@@ -11,12 +11,11 @@ from typing import SupportsFloat, TypedDict
 
 from ._attempts import MAX_ATTEMPTS
 from ._calls import Rank
-from ._claim import Claim, SessionId, Tokens, check_name, check_seconds, renewal_time
+from ._claim import Claim, SessionId, Tokens, check_name, check_seconds
 from ._engine import Engine
 from ._errors import Deadlock, Error, LockLost, NotAcquired
 from ._lifetime import clock
-from ._pacing import Lease
-from ._responses import ACQUIRE, RENEW, VALIDATE, Json, Response, grants_of
+from ._responses import ACQUIRE, SESSION_BUSY, SESSION_NOT_FOUND, VALIDATE, Json, Response, grants_of
 from ._timers import Alarm, Timeout
 from ._transport import Transport
 from ._waiting import Waiting
@@ -93,7 +92,8 @@ class LockRequest(Claim):
         self.hold_at_least, self.hold_at_most = _bounds(hold_at_least, hold_at_most)
         self._timeout, self._shared, self._capacity, self._permits = timeout, shared, capacity, permits
         self._deadline = clock() + (MAX_WAIT if timeout is None else min(timeout, MAX_WAIT))
-        request_id = secrets.token_hex(8)
+        self.reuses_session = len(names) == 1 and not self.hold_at_least
+        self.request_id = request_id = secrets.token_hex(8)
         self.named = bool(client_id)  # whether the caller chose the client ID
         self.client_id = client_id or f"{socket.gethostname()[:200]}:{os.getpid()}:{request_id}"
         self._body: Json = {"lock_key": names[0]} if len(names) == 1 else {"keys": names}
@@ -135,14 +135,16 @@ class LockRequest(Claim):
         permits = self._permits + sum(other._permits for other in others)
         return permits <= self._capacity and all(other._capacity == self._capacity for other in others)
 
-    async def acquire(self, transport: Transport, session: SessionId) -> Tokens:
-        body, least = self._body | {"session_id": session.id}, math.ceil(self.hold_at_least * 1000)
-        self.may_have_minimum = least > 0
+    async def acquire(self, transport: Transport, session: SessionId, terms: Json) -> tuple[Tokens, float]:
+        body, least = {**self._body, **terms, "session_id": session.id}, math.ceil(self.hold_at_least * 1000)
+        self.may_have_minimum, self.leaves_no_stray = least > 0, False
         bounded = body | {"hold_at_least_ms": least} if least else body
         response = await self._send(transport, bounded, session.cluster)
         self.may_have_minimum &= response.status not in (400, 409) and not response.denied
         if response.status == 400 and response.body.get("field") == "hold_at_least_ms":
             response = await self._send(transport, body, session.cluster)
+        answered = response.status == 200 or response.code == "not_acquired"
+        self.leaves_no_stray = "sole_lock" in terms and answered and not response.repeated
         if response.status != 200:
             raise self._refusal(response)._with_code(response.code)
         grants = grants_of(response.body)
@@ -153,12 +155,14 @@ class LockRequest(Claim):
                 "releasing it or closing the client blocks until that time has passed"
             )
         tokens = [grant["fencing_token"] for grant in grants]
-        return dict(zip(self.names, tokens, strict=True))
+        renewed = terms.get("skip_renewal") is False and grants[0].get("lease_time_ms")
+        return dict(zip(self.names, tokens, strict=True)), response.sent if renewed else 0
 
     async def _send(self, transport: Transport, body: Json, cluster: str | None) -> Response:
         if not self._holds:
             return await self._wait(transport, body, cluster)
-        if self._self_deadlock():
+        tried = self._self_deadlock() is not None
+        if tried:
             # The caller's own lock may have been force-released.
             response = await _try_lock(transport, body, cluster)
             if response.status != 409:
@@ -166,7 +170,8 @@ class LockRequest(Claim):
             if deadlock := self._self_deadlock():
                 raise deadlock
         with self._warning_if_nested(transport.engine):
-            return await self._wait(transport, body, cluster)
+            response = await self._wait(transport, body, cluster)
+        return response._replace(repeated=tried or response.repeated)
 
     @contextlib.contextmanager
     def _warning_if_nested(self, engine: Engine) -> Iterator[None]:
@@ -181,21 +186,15 @@ class LockRequest(Claim):
             alarm.set(math.inf)
 
     async def _wait(self, transport: Transport, body: Json, cluster: str | None) -> Response:
-        if (left := self._deadline - clock()) > 0:
-            with contextlib.suppress(TimeoutError):
-                with Timeout(transport.engine.timers, left + transport.pacing.patience):
-                    response = await Waiting(transport, body, self._deadline, cluster).response()
-                if not response.gone or clock() < self._deadline - EARLY_TIMEOUT:
-                    return response
+        if (left := self._deadline - clock()) <= 0:
+            return await _try_lock(transport, body, cluster)
+        with contextlib.suppress(TimeoutError):
+            with Timeout(transport.engine.timers, left + transport.pacing.patience):
+                response = await Waiting(transport, body, self._deadline, cluster).response()
+            if not _entry_removed(response) or clock() < self._deadline - EARLY_TIMEOUT:
+                return response
         # The response is overdue, or another attempt has timed out and removed the queue entry.
-        return await _try_lock(transport, body, cluster)
-
-    async def renew(
-        self, transport: Transport, session: SessionId, lease: Lease, name: str, token: int
-    ) -> float:
-        # Renewing a lock renews its session, and also checks that the lock is still held.
-        body = {"lock_key": name, "client_id": self.client_id, "fencing_token": token}
-        return renewal_time(await transport.renew(RENEW, body, lease, Rank.HOLDER, session.cluster))
+        return (await _try_lock(transport, body, cluster))._replace(repeated=True)
 
     def _refusal(self, response: Response) -> Error:
         body = response.body
@@ -220,14 +219,19 @@ class LockRequest(Claim):
 async def _try_lock(transport: Transport, body: Json, cluster: str | None) -> Response:
     """Get the outcome of a request from any node, without waiting for the lock.
 
-    Each attempt that gives up removes the queue entry, so that a concurrent one gets 403. Only the end of the
-    session makes that response persist.
+    Each attempt that gives up removes the queue entry, so that a concurrent one gets 403.
     """
-    for _ in range(MAX_ATTEMPTS):
-        response = await transport.call(ACQUIRE, body | {"block_time_ms": 0}, Rank.STEP, cluster)
-        if not response.gone:
+    request = body | {"block_time_ms": 0}
+    response = await transport.call(ACQUIRE, request, Rank.STEP, cluster)
+    for _ in range(MAX_ATTEMPTS - 1):
+        if not _entry_removed(response):
             break
+        response = (await transport.call(ACQUIRE, request, Rank.STEP, cluster))._replace(repeated=True)
     return response
+
+
+def _entry_removed(response: Response) -> bool:
+    return response.gone and response.code not in (SESSION_BUSY, SESSION_NOT_FOUND)
 
 
 async def read_holders(transport: Transport, name: str) -> list[Holder]:

@@ -1,7 +1,4 @@
-"""Responses, and how to tell Latchkey's from those of another service at the same address.
-
-The checks use only fields that every released server sends.
-"""
+"""Responses, and how to tell Latchkey's from those of another service at the same address."""
 
 from typing import Any, NamedTuple
 
@@ -15,17 +12,20 @@ RENEW_SESSION = "/api/v1/sessions/renew"
 CLOSE_SESSION = "/api/v1/sessions/close"
 ACQUIRE = "/api/v1/locks/acquire"
 RENEW = "/api/v1/locks/renew"
+RELEASE = "/api/v1/locks/release"
+RENEWALS = "/api/v1/renewals"
 VALIDATE = "/api/v1/locks/validate"
 LOGIN = "/v3/auth/authenticate"
 RANGE = "/v3/kv/range"
-DELETE_RANGE = "/v3/kv/deleterange"
-TXN = "/v3/kv/txn"
 WATCH = "/v3/watch"
 VERSION = "/version"
 
+SESSION_BUSY = "session_busy"
+SESSION_NOT_FOUND = "session_not_found"
+
 # etcd's gateway sends these with status 400, and the lock API with 401.
 _LOGIN_ERRORS = ("etcdserver: user name is empty", "etcdserver: revision of auth store is old")
-_RESOURCE_EXHAUSTED = 8
+_TRANSIENT = (421, 429, 500, 502, 503, 504)
 
 
 class Response(NamedTuple):
@@ -33,6 +33,7 @@ class Response(NamedTuple):
     body: Json
     sent: float  # by clock(), before the attempt was sent
     cluster: str | None = None  # the ID that it has named
+    repeated: bool = False  # whether the request has had another attempt
 
     @property
     def message(self) -> str:
@@ -68,18 +69,11 @@ class Response(NamedTuple):
         return self.status == 429 and self.message.startswith("grpc: received message larger than max")
 
     @property
-    def quota_full(self) -> bool:
-        """Whether etcd's gateway reports an exceeded quota other than the write rate.
-
-        Only the rate has a retry delay. Proxies can add or drop Retry-After, so the body decides.
-        """
-        details = self.body.get("details")
+    def transient(self) -> bool:
+        """Whether another attempt may succeed."""
         return (
-            self.status == 429
-            and self.body.get("code") == _RESOURCE_EXHAUSTED
-            and self.message.startswith("latchkey: quota exceeded")
-            and not (isinstance(details, list) and any(map(_is_retry_info, details)))
-        )
+            self.status in _TRANSIENT and not self.too_large
+        ) or "not supported for learner" in self.message
 
     def error(self) -> RequestError:
         kind = PermissionDenied if self.denied else RequestError
@@ -102,6 +96,24 @@ def is_genuine(path: str, request: Json, status: int, body: Json) -> bool:
     return status >= 400 and isinstance(message, str) and message.startswith(("latchkey: ", "etcdserver: "))
 
 
+def renewal_path(request: Json) -> str:
+    return RENEW if "lock_key" in request else RENEW_SESSION
+
+
+def batch_results(request: Json, response: Response) -> list[Response | None]:
+    """Return the definite response to each renewal of a batch, or None if it has none."""
+    results: list[Response | None] = [None] * len(request["renewals"])
+    if response.status == 200:
+        for i, (renewal, result) in enumerate(
+            zip(request["renewals"], response.body["results"], strict=True)
+        ):
+            one = Response(result["status"], result["body"], response.sent, response.cluster)
+            retried = one.status != 200 and (one.transient or one.needs_login)
+            if not retried and is_genuine(renewal_path(renewal), renewal, one.status, one.body):
+                results[i] = one
+    return results
+
+
 def grants_of(body: Json) -> Any:
     """Return the grants in a successful response to an acquire."""
     return body.get("grants", [body])
@@ -120,9 +132,13 @@ def _is_success(path: str, request: Json, body: Json) -> bool:
         return body.get("acquired") is True and _are_grants(request, grants_of(body))
     if path == RENEW:
         return body.get("renewed") is True and _is_positive(body.get("lease_time_ms"))
+    if path == RELEASE:
+        return body.get("released") is True and isinstance(body.get("held"), bool)
+    if path == RENEWALS:
+        return _are_results(request, body.get("results"))
     if path == VALIDATE:
         return isinstance(body.get("valid"), bool) and "holders" in body
-    if path in (RANGE, DELETE_RANGE, TXN):
+    if path == RANGE:
         header = body.get("header")
         return isinstance(header, dict) and _is_text(header.get("revision")) and "cluster_id" in header
     raise AssertionError(f"no check for the response to {path}")
@@ -142,8 +158,17 @@ def _are_grants(request: Json, grants: object) -> bool:
     )
 
 
-def _is_retry_info(detail: object) -> bool:
-    return isinstance(detail, dict) and detail.get("@type") == "type.googleapis.com/google.rpc.RetryInfo"
+def _are_results(request: Json, results: object) -> bool:
+    return (
+        isinstance(results, list)
+        and len(results) == len(request["renewals"])
+        and all(
+            isinstance(result, dict)
+            and _is_positive(result.get("status"))
+            and isinstance(result.get("body"), dict)
+            for result in results
+        )
+    )
 
 
 def _is_text(value: object) -> bool:

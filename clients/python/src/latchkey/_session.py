@@ -1,7 +1,7 @@
 """The lease of one acquire.
 
-Each acquire has a session of its own. Closing it releases the lock, and also makes every delayed or
-duplicated attempt of the acquire fail, so none can take the lock again.
+A session serves one acquire at a time. Closing it releases the lock, and also makes every delayed or
+duplicated attempt of the acquire fail. A session without such attempts is kept for another acquire instead.
 
 Telling the holder to stop ends only the session's `lifetime`. Its `lease` is renewed until the program ends
 the hold, or until the client knows that it cannot see that end. The lease is then left to expire.
@@ -11,13 +11,11 @@ import asyncio
 import contextlib
 import copy
 import math
-from collections.abc import Callable
 
+from ._acquisition import Acquisition
 from ._calls import Rank
 from ._claim import Claim, Tokens
-from ._cleanup import Cleanups
-from ._engine import Deferred
-from ._errors import Error, LockLost, PermissionDenied, Unavailable
+from ._errors import Error, LockLost, NotAcquired, PermissionDenied, Unavailable
 from ._flag import Flag, Result
 from ._lifetime import Lifetime, clock
 from ._reasons import (
@@ -34,11 +32,12 @@ from ._reasons import (
     TAKEN,
     loss_error,
 )
+from ._registry import Registry
+from ._release import Releases
 from ._renewer import RENEWALS_PER_TTL, Renewer
 from ._tether import Tether
 from ._timers import Alarm, Timeout
 from ._transport import Transport
-from ._validation import holds_all
 
 # Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
 CHECK_INTERVAL = 1.0
@@ -60,12 +59,12 @@ class Session:
     def __init__(
         self,
         transport: Transport,
-        cleanups: Cleanups,
+        releases: Releases,
         claim: Claim,
         tether: Tether,
-        forget: Callable[["Session"], None],
+        registry: Registry["Session"],
     ) -> None:
-        self._transport, self._cleanups, self._on_forget = transport, cleanups, forget
+        self._transport, self._releases, self._registry = transport, releases, registry
         self.engine, self.claim, self.tether = transport.engine, claim, tether
         # Invariant: `lease` does not end before `lifetime`.
         self.lifetime = Lifetime()  # the holder may work while it lasts
@@ -92,7 +91,7 @@ class Session:
         self._confirming = False  # whether the listener has to wait for the confirmation of the release
         self._held: float | None = None  # the seconds of the hold, once it has ended
         self._leak_warn_at: float | None = None  # when to warn that the grant was collected, by clock()
-        self._tasks: list[asyncio.Task[None] | Deferred] = []
+        self._acquiring: asyncio.Task[None] | None = None
         self._alarm = Alarm(self.engine.timers, self._check)
 
     @property
@@ -186,7 +185,7 @@ class Session:
 
     def start(self) -> None:
         if self.lifetime.remaining():
-            self._tasks.append(self.engine.spawn(self._acquire()))
+            self._acquiring = self.engine.spawn(self._acquire())
         self._check()
 
     def _close(self, reason: str) -> None:
@@ -218,11 +217,11 @@ class Session:
         if working or (renewing and self.tokens):
             delay = self._check_in(min(working or renewing, self.ttl / RENEWALS_PER_TTL))
             return self._renewer.pauses.expect(delay)
-        for task in self._tasks:
-            task.cancel()
+        if self._acquiring is not None:
+            self._acquiring.cancel()
+        self._renewer.stop()
         if closing or not self.tokens or self._overdue():
-            self._revoking = True
-            self.engine.spawn(self._revoke(self._start_cleanup()))
+            self._start_revoking()
         elif clock() < self.lease.until + self.ttl:
             self._check_in(self._give_up_at - clock())
         else:  # the lease has expired
@@ -276,7 +275,7 @@ class Session:
 
     def _forget(self) -> None:
         self.tether.untie()
-        self._on_forget(self)
+        self._registry.forget(self, self.tokens)
         self.settled.set()
 
     def _announce_end(self) -> None:
@@ -315,15 +314,9 @@ class Session:
             self._transport.events.emit(lambda listener: listener.released(name, held))
 
     async def _acquire(self) -> None:
-        first, *others = self.claim.names
         try:
-            await self._cleanups.admit(self.claim)
-            session, took = await self._renewer.open()
-            self._tasks.append(self._renewer.start(session, first))
-            self._check()
-            await self._transport.clusters.admit(session.cluster, took)
-            tokens = await self.claim.acquire(self._transport, session)
-            await self._transport.clusters.admit(session.cluster, took)  # the wait may have been long
+            await self._releases.await_lifts(self.claim)
+            tokens = await Acquisition(self._transport, self._releases.idle, self._renewer, self._check).run()
         except Exception as error:
             if self.lifetime.remaining():  # otherwise the error follows from the end of the lifetime
                 self.acquired.fail(error)
@@ -331,8 +324,6 @@ class Session:
             return self._check()
         if self.lifetime.remaining():
             self._begin_hold(tokens)
-            for name in others:  # separately, so that a stalled renewal cannot hide another's force-release
-                self._tasks.append(self._renewer.start(session, name))
             self.acquired.succeed(tokens)
             self._check()
 
@@ -345,54 +336,63 @@ class Session:
         if self.claim.hold_at_least and not self.claim.server_keeps_minimum:
             self.keep_until = now + self.claim.hold_at_least
         self._renewer.hold(tokens, now)
+        self._registry.hold(self, tokens)
         self._transport.events.emit(lambda listener: listener.acquired(name, waited))
 
-    def _start_cleanup(self) -> asyncio.Task[None] | None:
-        """It must start before the caller can retry, because the retry has to wait for it."""
-        session = self._renewer.session
-        if session and self.claim.may_have_minimum and (self._aborted or not self.tokens):
-            return self._cleanups.start(self.claim, session)
-        return None
+    def _start_revoking(self) -> None:
+        self._revoking = True
+        if self.claim.leaves_no_stray and isinstance(self.acquired.error, NotAcquired):
+            self._releases.keep(self._renewer)
+        lift = self.claim.may_have_minimum and (self._aborted or not self.tokens)
+        task = self.engine.spawn(self._revoke(lift))
+        if lift:  # before the caller can retry, because the retry has to wait for it
+            self._releases.track_lift(self.claim, task)
 
-    async def _revoke(self, cleanup: asyncio.Task[None] | None) -> None:
+    async def _revoke(self, lift: bool) -> None:
         if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
-        timeout, began = self._transport.timeout, clock()
+        timeout, began, released = self._transport.timeout, clock(), False
         try:
-            with Timeout(self.engine.timers, timeout):
-                if self._confirming:
-                    try:
-                        await self._confirm()
-                    finally:
-                        self._report_end()
-                if cleanup is None:
-                    await self._renewer.close(Rank.RELEASE)
-                else:
-                    await asyncio.wait([cleanup])  # it closes the session too, and logs its own failure
-        except (TimeoutError, Unavailable):
-            self.revoked.fail(self._transport.unavailable(timeout, began))
-            if cleanup is None:
-                await self._renewer.keep_closing()
+            try:
+                with Timeout(self.engine.timers, timeout):
+                    released = await self._end_hold()
+                    await self._renewer.close(Rank.RELEASE, lift)
+            except TimeoutError:
+                raise self._transport.unavailable(timeout, began) from None
         except Exception as error:
+            if released or lift:  # the lock is free, or the lift logs its own failure
+                self.revoked.succeed(None)
             self.revoked.fail(error)
-            if isinstance(error, PermissionDenied):
-                await self._renewer.keep_closing()
-        self._forget()
-        self.revoked.succeed(None)
+            if not isinstance(error, Unavailable | PermissionDenied):
+                raise
+            await self._releases.keep_closing(self._renewer, lift)
+        finally:
+            self._forget()
+            self.revoked.succeed(None)
 
-    async def _confirm(self) -> None:
+    async def _end_hold(self) -> bool:
+        """Release the lock by its token if that saves a request, and report whether that has freed it."""
+        session = self._renewer.session
+        by_token = bool(session and session.span and self.released and self.reason not in LOSSES)
+        if self._confirming:
+            try:
+                return await self._confirm(by_token) and by_token
+            finally:
+                self._report_end()
+        if by_token and self.claim.leaves_no_stray:
+            with contextlib.suppress(Error):
+                return await self._releases.ask_held(self._renewer, release=True)
+        return False
+
+    async def _confirm(self, release: bool = False) -> bool:
         """Turn the release into a loss if a lock was force-released after the last renewal."""
-        began, session = clock(), self._renewer.session
-        timeout = self._transport.timeout / 2  # the release must get its turn
         try:
-            with Timeout(self.engine.timers, timeout):
-                held = await holds_all(self._transport, session and session.cluster, self.tokens)
-            if not held:
-                if clock() >= self.lifetime.until:
-                    raise Error("its lease may have expired since")
-                self.refuted, self.lifetime.reason = True, TAKEN
-        except TimeoutError:
-            self.unconfirmed = self._transport.unavailable(timeout, began)
+            if await self._releases.ask_held(self._renewer, release):
+                return True
+            if clock() >= self.lifetime.until:
+                raise Error("its lease may have expired since")
+            self.refuted, self.lifetime.reason = True, TAKEN
         except Error as error:
             self.unconfirmed = error
+        return False

@@ -55,7 +55,8 @@ class Timeout:
         task = asyncio.current_task(timers.loop)
         assert task is not None
         self._timers, self._seconds, self._task = timers, seconds, task
-        self._cancelling, self._expired = task.cancelling(), False
+        self._cancelling = task.cancelling()
+        self._error: Exception | None = None  # the cause of its cancellation
 
     def __enter__(self) -> None:
         self._alarm = Alarm(self._timers, self._expire)
@@ -64,10 +65,15 @@ class Timeout:
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         self._alarm.set(math.inf)
         del self._alarm  # a reference cycle
-        only_expired = self._expired and self._task.uncancel() <= self._cancelling
-        if only_expired and isinstance(error, asyncio.CancelledError):
-            raise TimeoutError from error
+        cause, self._error = self._error, None
+        if cause and self._task.uncancel() <= self._cancelling and isinstance(error, asyncio.CancelledError):
+            raise cause from cause.__cause__
+
+    def interrupt(self, error: Exception) -> None:
+        """End the context with an error. Another task may call it while the context is open."""
+        if self._error is None:
+            self._error = error
+            self._task.cancel()
 
     def _expire(self) -> None:
-        self._expired = True
-        self._task.cancel()
+        self.interrupt(TimeoutError())

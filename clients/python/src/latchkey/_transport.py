@@ -19,8 +19,9 @@ from ._engine import Engine
 from ._errors import Error, PermissionDenied, Unavailable
 from ._lifetime import clock, describe_pause
 from ._listener import Events, Listener
-from ._pacing import MAX_PATIENCE, Lease, earlier
-from ._responses import LOGIN, TXN, Json, Response, is_genuine
+from ._pacing import MAX_PATIENCE, earlier
+from ._renewals import Renewals
+from ._responses import ACQUIRE, LOGIN, RENEWALS, Json, Response, is_genuine
 from ._timers import Timeout
 from ._tls import ContextSource
 
@@ -56,6 +57,16 @@ def spread(endpoints: Sequence[Endpoint]) -> list[Endpoint]:
     return random.SystemRandom().sample(endpoints, len(endpoints))  # applications seed the global generator
 
 
+def _common_failure(results: list[Json]) -> Response | None:
+    """Return one of the failures of a batch, if each of its renewals has to be retried."""
+    if any(result["status"] == 200 for result in results):
+        return None
+    responses = [Response(result["status"], result["body"], 0) for result in results]
+    if not all(response.transient or response.needs_login for response in responses):
+        return None
+    return max(responses, key=lambda response: (response.needs_login, response.status == 429))
+
+
 class Transport:
     """Sends idempotent requests to the endpoints. If a request names a `cluster`, no other one serves it."""
 
@@ -75,6 +86,9 @@ class Transport:
         self.clusters = Clusters(engine, self._pools)
         self.calls = Calls(engine, self.endpoints, self._fail_over)
         self.pacing = self.calls.pacing
+        self.renewals = Renewals(
+            engine, self.calls, self.attempt, self._renewal_failed, self._renewal_overdue
+        )
         self._credentials = (
             None if settings.credentials is None else Credentials(engine, settings.credentials)
         )
@@ -120,27 +134,21 @@ class Transport:
         """Like call, but return the body of a successful response and raise RequestError for any other."""
         return (await self.call(path, body, rank, cluster)).success()
 
-    async def renew(
-        self, path: str, body: Json, lease: Lease, rank: Rank, cluster: str | None = None
-    ) -> Response:
-        """Like call, but without a timeout. A holder is never queued behind calls or waiters."""
-
-        async def send(endpoint: int, use: Use) -> Response:
+    async def await_turn(self) -> None:
+        """Wait like an initial request, so that a burst of acquires on idle sessions yields to releases."""
+        if self.calls.congested:
+            began = clock()
             try:
-                return await self.attempt(endpoint, path, body, use | Use.DRAIN, cluster)
-            except Transient as error:
-                self.report_renewal(Unavailable(str(error))._with_code(error.code))
-                raise
+                with Timeout(self.engine.timers, self.timeout):
+                    await self.calls.await_turn()
+            except TimeoutError:
+                raise self.unavailable(self.timeout, began) from None
 
-        began = clock()
-        limit = lease.ttl / 4  # the attempts at a frozen node never fail
-        overdue = self.engine.loop.call_later(
-            limit, lambda: self.report_renewal(self.unavailable(limit, began))
-        )
-        try:
-            return await self.calls.run(send, rank, lease)
-        finally:
-            overdue.cancel()
+    def _renewal_failed(self, error: Transient) -> None:
+        self.report_renewal(Unavailable(str(error))._with_code(error.code))
+
+    def _renewal_overdue(self, limit: float, began: float) -> None:
+        self.report_renewal(self.unavailable(limit, began))
 
     def report_renewal(self, error: Error) -> None:
         self.events.emit(lambda listener: listener.renewal_failed(error))
@@ -168,15 +176,13 @@ class Transport:
         return Unavailable(message)._with_code(code)
 
     @contextlib.asynccontextmanager
-    async def stream(
-        self, path: str, body: Json, cluster: str | None
-    ) -> AsyncIterator[tuple[int, Connection]]:
+    async def stream(self, path: str, body: Json) -> AsyncIterator[tuple[int, Connection]]:
         """Send one attempt of a request whose response is a stream. It fails with OSError."""
         pool, token = self._pools[self.calls.preferred], self._token_for(self.calls.preferred)
         self.engine.descriptors.blocking += 1
         try:
             with await pool.borrow(Use.FRESH) as connection:
-                yield await connection.send(path, json.dumps(body).encode(), token, cluster), connection
+                yield await connection.send(path, json.dumps(body).encode(), token, None), connection
         finally:
             self.engine.descriptors.blocking -= 1
 
@@ -267,17 +273,21 @@ class Transport:
         except (ValueError, RecursionError):
             decoded = None
         if status == 200 and isinstance(decoded, dict) and is_genuine(path, body, status, decoded):
-            return Response(status, decoded, sent, cluster)
+            if path != RENEWALS or not (failure := _common_failure(decoded["results"])):
+                return Response(status, decoded, sent, cluster)
+            # The cause is probably the node or the login, so the batch fails as a whole.
+            status, decoded = failure.status, failure.body
         summary = f"HTTP status {status}: {raw[:200].decode(errors='replace')!r}"
-        if status == 413 and path == TXN:  # also from a proxy, or a candidate would retry forever
+        if status == 413 and path == ACQUIRE and "candidate_value" in body:
+            # Also from a proxy, or the candidate would retry forever.
             return Response(status, {"error": f"the election's value is too large: {summary}"}, sent)
         refusal = retry_after if status == 429 else None
         if not isinstance(decoded, dict):
             raise self._transient(endpoint, summary, refusal)
         response = Response(status, decoded, sent, cluster)
-        if response.too_large or response.quota_full:  # final, even with the status of an overload
+        if response.too_large:  # final, even with the status of an overload
             return response
-        if status in (421, 429, 500, 502, 503, 504) or "not supported for learner" in response.message:
+        if response.transient:
             raise self._transient(endpoint, response.message, refusal, response.code)
         if not is_genuine(path, body, status, decoded):
             raise self._transient(

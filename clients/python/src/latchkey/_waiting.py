@@ -9,12 +9,13 @@ enough descriptors.
 import asyncio
 import contextlib
 import math
+from typing import ClassVar
 
 from ._attempts import Attempt, Attempts, Refused, Sent
 from ._connections import Use
 from ._engine import Deferred
 from ._lifetime import clock
-from ._pacing import Backoff, earlier
+from ._pacing import EARLIEST, Backoff, earlier
 from ._responses import ACQUIRE, Json, Response
 from ._transport import Transport
 
@@ -38,6 +39,8 @@ VISIT_INTERVAL = 2.0
 class Waiting:
     """Sends one acquire until it has a definite response."""
 
+    _terms: ClassVar[Json] = {"keep_position": True}
+
     def __init__(
         self, transport: Transport, request: Json, deadline: float, cluster: str | None = None
     ) -> None:
@@ -50,6 +53,7 @@ class Waiting:
         self._queued = False  # whether an attempt may have entered the queue
         self._doubt = asyncio.Event()  # set if an attempt has failed, or other requests have failed over
         self._spacing = MIN_SPACING
+        self._count = 0  # of all attempts
         self._started = 0.0  # the start of the latest attempt, by clock()
 
     async def response(self) -> Response:
@@ -71,7 +75,7 @@ class Waiting:
                             self._endpoint = (sent.endpoint + 1) % transport.endpoints
                         self._doubt.set()
                     sending.start()
-                return won[1]
+                return won[1] if self._count == 1 else won[1]._replace(repeated=True)
         finally:
             transport.on_failover.discard(self._follow)
             sending.cancel()
@@ -85,8 +89,11 @@ class Waiting:
         self._start(Use.ANY)
         await self._refresh()
 
+    def _first_refresh(self) -> float:
+        return min(FIRST_REFRESH + 4 * self._transport.pacing.latency, REFRESH_INTERVAL)
+
     async def _refresh(self) -> None:
-        interval = first = min(FIRST_REFRESH + 4 * self._transport.pacing.latency, REFRESH_INTERVAL)
+        interval = first = self._first_refresh()
         while True:
             early = await self._await_refresh(interval)
             await asyncio.sleep(self._retry_at - clock())
@@ -106,7 +113,7 @@ class Waiting:
         while not self._descriptors.may_block() and clock() < self._deadline:
             if clock() >= max(visit_at, self._retry_at):
                 async with self._transport.visits:
-                    length = VISIT + VISIT_ROUND_TRIPS * self._transport.pacing.latency
+                    length = VISIT + VISIT_ROUND_TRIPS * self._transport.pacing.steady_latency
                     await asyncio.wait([self._start(Use.ANY)], timeout=min(length, REFRESH_INTERVAL))
                     self._attempts.keep_newest(0)
                 self._queued = True
@@ -133,14 +140,22 @@ class Waiting:
 
         sent = Sent(self._endpoint, self._transport.engine.loop.time())
         attempt = self._attempts.start(sent, self._attempt, use)
-        self._started = clock()
+        self._started, self._count = clock(), self._count + 1
         self._descriptors.blocking += 1
         attempt.add_done_callback(finished)
         self._doubt.clear()
         return attempt
 
     async def _attempt(self, endpoint: int, use: Use) -> Response:
-        body = self._request | {"block_time_ms": max(0, int((self._deadline - clock()) * 1000))}
-        return await self._transport.attempt(
-            endpoint, ACQUIRE, body | {"keep_position": True}, use, self._cluster
-        )
+        block = max(0, int((self._deadline - clock()) * 1000))
+        body = {**self._request, **self._terms, "block_time_ms": block}
+        return await self._transport.attempt(endpoint, ACQUIRE, body, use, self._cluster)
+
+
+class Poll(Waiting):
+    """A short wait whose timeout leaves the entry in its queue. A timely response saves the refresh."""
+
+    _terms: ClassVar[Json] = {}
+
+    def _first_refresh(self) -> float:
+        return (max(0, self._deadline - clock()) + self._transport.pacing.patience) / EARLIEST

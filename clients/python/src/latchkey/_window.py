@@ -37,9 +37,13 @@ class Window:
         self._arrivals, self._cancelled = itertools.count(), 0
         self._alarm = Alarm(timers, self._admit)
 
+    @property
+    def congested(self) -> bool:
+        return bool(self._queue) or len(self._active) >= self._narrow
+
     async def enter(self, slot: Slot, priority: tuple[float, ...]) -> None:
         """Wait for a turn. The caller must call `leave`, even if it is cancelled meanwhile."""
-        if not self._queue and len(self._active) < self._narrow:
+        if not self.congested:
             return self._begin(slot, self._loop.time())
         admitted = self._loop.create_future()
         heapq.heappush(self._queue, (priority, next(self._arrivals), slot, admitted))

@@ -7,7 +7,7 @@ from conftest import PATIENCE, eventually
 
 import latchkey
 from latchkey._interrupt import Interruption
-from latchkey._responses import ACQUIRE, CLOSE_SESSION, DELETE_RANGE
+from latchkey._responses import ACQUIRE, CLOSE_SESSION
 
 OUTAGE = 502, {}
 
@@ -28,7 +28,7 @@ def host(server, endpoint, name):
         yield host
 
 
-def test_retry_fails_until_the_cleanup_is_done(server, endpoint, client, host, name):
+def test_retry_fails_until_the_lift_is_done(server, endpoint, client, host, name):
     eventually(lambda: not server.tokens(name))  # the outage outlasts the lease
     with pytest.raises(latchkey.Unavailable, match="cannot lift the minimum"):
         host.acquire(name, timeout=0)
@@ -36,18 +36,18 @@ def test_retry_fails_until_the_cleanup_is_done(server, endpoint, client, host, n
     client.acquire(name, timeout=PATIENCE).release()
 
 
-def test_close_logs_a_cleanup_that_it_gives_up(host, name, caplog):
+def test_close_logs_a_lift_that_it_gives_up(host, name, caplog):
     host.close()
     eventually(lambda: f"lock {name!r} may stay busy" in caplog.text)
 
 
-def test_rejected_delete_is_logged(endpoint, host, name, caplog):
-    endpoint.responses = {DELETE_RANGE: (403, {"message": "etcdserver: permission denied"})}
+def test_rejected_lift_is_logged(endpoint, host, name, caplog):
+    endpoint.responses = {CLOSE_SESSION: (403, {"error": "etcdserver: permission denied"})}
     eventually(lambda: "lift the minimum: etcdserver: permission denied" in caplog.text)
 
 
-def test_pending_cleanups_are_bounded(host, name, monkeypatch):
-    monkeypatch.setattr("latchkey._cleanup.MAX_PENDING", 1)
+def test_pending_lifts_are_bounded(host, name, monkeypatch):
+    monkeypatch.setattr("latchkey._release.MAX_LIFTS", 1)
     with pytest.raises(latchkey.Unavailable, match="failed acquires"):
         host.acquire(name + "-other", hold_at_least=1)
     assert host.acquire(name + "-other").held
