@@ -67,12 +67,12 @@ var languages = []language{
 		extra:      []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
 	},
 	{
-		name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 3, reportsFirstName: true,
+		name: "python", env: []string{"PYTHONPATH=../../clients/python/src"}, command: pythonCommand, cycleCalls: 2, reportsFirstName: true,
 		blockCalls: []string{"acquire", "release"},
 	},
-	{name: "java", command: javaCommand, cycleCalls: 3, blockCalls: []string{"acquire", "release"}},
+	{name: "java", command: javaCommand, cycleCalls: 2, blockCalls: []string{"acquire", "release"}},
 	{
-		name: "typescript", command: typeScriptCommand, cycleCalls: 4, blockCalls: []string{"acquire", "release"},
+		name: "typescript", command: typeScriptCommand, cycleCalls: 2, blockCalls: []string{"acquire", "release"},
 		extra: eventLoopScenarios(), lacks: typeScriptLacks,
 	},
 	{

@@ -324,6 +324,18 @@ def claim() -> None:
             say(f"error {type(error).__name__}: {error}")
 
 
+def reuse() -> None:
+    while (command := exits.get()).startswith("lock"):
+        try:
+            with client.lock(name + command.removeprefix("lock").strip(), ttl=float(ttl)) as grant:
+                say(f"acquired {grant.token}")
+                if exits.get() != "release":
+                    return
+            say("released")
+        except latchkey.Error as error:
+            say(f"error {type(error).__name__}: {error}")
+
+
 def fleet() -> None:
     clients, period = int(options["clients"]), int(options["period_ms"]) / 1000
     began = time.monotonic()
@@ -380,7 +392,7 @@ def main() -> None:
         started.wait()
         modes = {"lock": lock, "lead": lead, "elect": elect, "schedule": schedule, "fleet": fleet}
         modes |= {"work": work, "service": serve, "claim": claim, "burst": lambda: asyncio.run(burst())}
-        modes |= {"nested": nested}
+        modes |= {"nested": nested, "reuse": reuse}
         modes[mode]()
     except (Thrown, KeyboardInterrupt):
         pass
