@@ -1,87 +1,81 @@
-"""Prints the process's CPU time per uncontended lock cycle. The arguments are ADDRESS WAY CYCLES."""
+"""Runs lock cycles in a closed loop, and prints CYCLES SECONDS CPU_SECONDS.
 
-import asyncio
-import http.client
-import json
+The arguments are ENDPOINTS WORK CALLERS SECONDS. Each caller is a thread. WORK is one of:
+
+  lock       `with client.lock` on distinct names
+  contended  the same, with all callers on one name
+  lead       a term as the leader, whose function returns at once
+  rival      python-etcd3's lock on distinct names, at the first endpoint
+"""
+
 import sys
 import time
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
-import latchkey
+TTL = 60
+WARMUP = 1.0
 
-WARMUP = 20
-
-
-def names(cycles: int) -> Iterator[str]:
-    """Yield a new lock name for each cycle, and measure the loop that consumes them."""
-    yield from (f"bench/warmup/{i}" for i in range(WARMUP))
-    began = time.process_time_ns()
-    yield from (f"bench/python/{i}" for i in range(cycles))
-    print(f"{(time.process_time_ns() - began) // cycles}ns")
+# Takes and releases the lock of a name.
+Cycle = Callable[[str], None]
 
 
-def bare(address: str, cycles: int) -> None:
-    connection = http.client.HTTPConnection(address)
+def latchkey_cycle(endpoints: str, work: str) -> Cycle:
+    import latchkey
 
-    def post(call: str, **body: object) -> Any:
-        headers = {"Content-Type": "application/json"}
-        connection.request("POST", "/api/v1/locks/" + call, json.dumps(body).encode(), headers)
-        return json.loads(connection.getresponse().read())
+    client = latchkey.Client(endpoints)
 
-    for name in names(cycles):
-        token = post("acquire", lock_key=name, lease_time_ms=10_000)["fencing_token"]
-        assert post("release", lock_key=name, fencing_token=token)["released"]
-
-
-def sync_acquire(address: str, cycles: int) -> None:
-    with latchkey.Client(address) as client:
-        for name in names(cycles):
-            client.acquire(name).release()
-
-
-def sync_with(address: str, cycles: int) -> None:
-    with latchkey.Client(address) as client:
-        for name in names(cycles):
-            with client.lock(name):
-                pass
-
-
-def sync_decorator(address: str, cycles: int) -> None:
-    with latchkey.Client(address) as client:
-
-        @client.lock("bench/python")
-        def work() -> None:
+    def lock(name: str) -> None:
+        with client.lock(name, ttl=TTL):
             pass
 
-        for _ in names(cycles):
-            work()
+    def contended(_: str) -> None:
+        lock("/locks/000/contended")
+
+    def lead(name: str) -> None:
+        client.lead(name, lambda _: None, ttl=TTL)
+
+    return {"lock": lock, "contended": contended, "lead": lead}[work]
 
 
-async def async_acquire(address: str, cycles: int) -> None:
-    async with latchkey.AsyncClient(address) as client:
-        for name in names(cycles):
-            await (await client.acquire(name)).release()
+def rival_cycle(endpoints: str) -> Cycle:
+    import etcd3
 
+    host, _, port = endpoints.split(",")[0].removeprefix("http://").rpartition(":")
+    client = etcd3.client(host, int(port))
 
-async def async_with(address: str, cycles: int) -> None:
-    async with latchkey.AsyncClient(address) as client:
-        for name in names(cycles):
-            async with client.lock(name):
-                pass
-
-
-async def async_decorator(address: str, cycles: int) -> None:
-    async with latchkey.AsyncClient(address) as client:
-
-        @client.lock("bench/python")
-        async def work() -> None:
+    def lock(name: str) -> None:
+        with client.lock(name, ttl=TTL):
             pass
 
-        for _ in names(cycles):
-            await work()
+    return lock
+
+
+def run(cycle: Cycle, callers: int, seconds: float) -> int:
+    """Return the number of cycles."""
+    end = time.monotonic() + seconds
+
+    def call(caller: int) -> int:
+        count = 0
+        while time.monotonic() < end:
+            cycle(f"/locks/{(caller * 37 + count) % 256:03d}/python-{caller}")
+            count += 1
+        return count
+
+    with ThreadPoolExecutor(callers) as pool:
+        return sum(pool.map(call, range(callers)))
+
+
+def main() -> None:
+    if len(sys.argv) != 5 or sys.argv[2] not in ("lock", "contended", "lead", "rival"):
+        sys.exit("usage: cycles.py ENDPOINTS lock|contended|lead|rival CALLERS SECONDS")
+    endpoints, work, callers, seconds = sys.argv[1], sys.argv[2], int(sys.argv[3]), float(sys.argv[4])
+    cycle = rival_cycle(endpoints) if work == "rival" else latchkey_cycle(endpoints, work)
+    run(cycle, callers, WARMUP)
+    began, used = time.monotonic(), time.process_time()
+    cycles = run(cycle, callers, seconds)
+    print(cycles, f"{time.monotonic() - began:.3f}", f"{time.process_time() - used:.3f}")
 
 
 if __name__ == "__main__":
-    if coroutine := globals()[sys.argv[2]](sys.argv[1], int(sys.argv[3])):
-        asyncio.run(coroutine)
+    main()
