@@ -275,6 +275,20 @@ async def test_renewal_schedule(model, ttl, took, granted, due):
 
 
 @virtual
+async def test_slow_acquire_is_not_repeated_beside_a_stalled_call(model):
+    transport = model.transport(functools.partial(model.send, lambda _: 2.5))
+    model.engine.spawn(transport.fetch(VALIDATE, {}))
+    assert not (await Waiting(transport, {}, 60).response()).repeated
+
+
+@virtual
+async def test_slow_acquire_is_not_repeated_after_a_rise_in_latency(model):
+    transport = model.transport(functools.partial(model.send, lambda _: 2.5))
+    model.engine.loop.call_later(1, transport.pacing.observe, 2.5, 0.75)
+    assert not (await Waiting(transport, {}, 60).response()).repeated
+
+
+@virtual
 async def test_refused_waiter_returns_before_its_position_expires(model):
     outcomes = iter([Transient(), Refused("", b"30"), FAST])
     transport = model.transport(functools.partial(model.send, lambda _: next(outcomes)))

@@ -108,6 +108,12 @@ class Calls:
         """Whether a new call would have to wait for its turn."""
         return self._windows[Rank.INITIAL].congested
 
+    @property
+    def stalled(self) -> bool:
+        """Whether a call has been in flight for longer than the patience."""
+        cutoff = self._now() - self.pacing.patience
+        return any(call.began <= cutoff for call in self._active)
+
     async def await_turn(self) -> None:
         """Return when an initial call could start."""
         window, slot = self._windows[Rank.INITIAL], Slot(lambda: None, math.inf)

@@ -96,6 +96,10 @@ class Waiting:
         interval = first = self._first_refresh()
         while True:
             early = await self._await_refresh(interval)
+            if self._count == 1 and not early:
+                # The server may have become slow. If the path is bad, a stalled call's probe finds out.
+                longer = self._first_refresh() + (FIRST_REFRESH if self._transport.calls.stalled else 0)
+                early = longer > interval and await self._await_refresh(longer)
             await asyncio.sleep(self._retry_at - clock())
             interval, running = REFRESH_INTERVAL, len(self._attempts.running)
             self._attempts.keep_newest(1 if self._descriptors.may_block() else 0)
