@@ -32,6 +32,7 @@ abstract class Attempts {
     private boolean woken;
     private long pause = Pacing.FIRST_PAUSE;
     private int refusals;
+    private boolean retried;
 
     /** One exchange. After it has finished, a null response means that it failed. */
     static final class Attempt {
@@ -87,7 +88,7 @@ abstract class Attempts {
 
     /** Ends the request. {@link #step} returns the value. */
     long finish(Response response) {
-        result.complete(response);
+        result.complete(retried && response != null ? response.asRetried() : response);
         return NEVER;
     }
 
@@ -98,6 +99,7 @@ abstract class Attempts {
         }
         Attempt attempt = new Attempt(transport, target, request, pooled);
         running.add(attempt);
+        retried = newest != null;
         newest = attempt;
         retryAt = NEVER;
         // An attempt can fail at once, and step is not reentrant.

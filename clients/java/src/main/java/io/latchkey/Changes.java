@@ -16,8 +16,6 @@ final class Changes implements AutoCloseable {
     private static final long WATCH_LIFETIME = 10 * Clock.SECOND;
 
     private final Transport transport;
-    /** The only cluster that may serve the watch, or null. */
-    private final String cluster;
     private final Signal abort;
     private final Semaphore events = new Semaphore(0);
     private final Runnable waker = events::release;
@@ -27,8 +25,7 @@ final class Changes implements AutoCloseable {
     private ObjectNode watched;
     private long started;
 
-    Changes(Transport transport, String cluster, Signal abort) {
-        this.cluster = cluster;
+    Changes(Transport transport, Signal abort) {
         this.transport = transport;
         this.abort = abort;
         abort.add(waker);
@@ -42,7 +39,7 @@ final class Changes implements AutoCloseable {
             request.putObject("create_request").put("start_revision", read.at("/header/revision").asLong() + 1)
                     .setAll(keys);
             Signal stop = new Signal();
-            Loop.execute(() -> transport.watch(Request.watch(request).in(cluster), stop).thenAccept(changed -> {
+            Loop.execute(() -> transport.watch(Request.watch(request), stop).thenAccept(changed -> {
                 if (changed) {
                     events.release();
                 }

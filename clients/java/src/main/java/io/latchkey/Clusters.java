@@ -31,6 +31,9 @@ final class Clusters {
     /** The time between two background surveys of the addresses that have never responded. */
     private static final long DISCOVERY_INTERVAL = 60 * Clock.SECOND;
 
+    /** Runs when a response ends the trust in a cluster. */
+    Runnable onDistrust = () -> { };
+
     private final Transport transport;
     private final List<Surveyed> endpoints;
     private final Map<Source, String> records = new HashMap<>();
@@ -79,9 +82,15 @@ final class Clusters {
         } else if (before != null && before.equals(former)) {
             displaced = true;
         }
-        if (!cluster.equals(trusted)) {
+        if (trusted != null && !cluster.equals(trusted)) {
             trusted = null;
+            onDistrust.run();
         }
+    }
+
+    /** The cluster is null if a session's node has named none. */
+    boolean trusts(String cluster) {
+        return cluster == null || cluster.equals(trusted);
     }
 
     /**
@@ -92,7 +101,7 @@ final class Clusters {
      */
     CompletableFuture<Void> admit(String cluster, long took) {
         long now = transport.now();
-        if (cluster == null || cluster.equals(trusted)) {
+        if (trusts(cluster)) {
             if (cluster != null && now >= discoverAt) {
                 survey(Set.copyOf(records.keySet()));
             }

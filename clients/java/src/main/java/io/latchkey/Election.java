@@ -3,8 +3,6 @@ package io.latchkey;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
-import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
@@ -21,8 +19,11 @@ final class Election {
     /** Names the election in messages. */
     final String subject;
 
-    Election(Transport transport, Sessions sessions, String name) {
-        this.transport = transport;
+    private final Locks locks;
+
+    Election(Sessions sessions, Locks locks, String name) {
+        transport = sessions.transport;
+        this.locks = locks;
         this.sessions = sessions;
         this.name = Json.checkName(name, "election");
         subject = "leadership of \"" + name + "\"";
@@ -46,31 +47,17 @@ final class Election {
     <T> T win(String value, long ttl, Function<Grant, T> receive) throws InterruptedException {
         long backoff = CAMPAIGN_PAUSE;
         while (true) {
-            long started = Clock.now();
-            Session session = null;
-            T received = null;
             long pause = CAMPAIGN_PAUSE;
             try {
-                session = open(ttl);
-                checkCluster(session);
-                received = receive.apply(campaign(session, value, started));
-                return received;
-            } catch (LatchkeyException | InterruptedException e) {
-                transport.reportNotAcquired(List.of(name), started, e);
-                if (!(e instanceof LatchkeyException failure)) {
-                    throw e;
-                }
+                return receive.apply(locks.campaign(name, subject, value, ttl).await());
+            } catch (LatchkeyException failure) {
                 if (failure instanceof DifferentClustersException) { // a restore can mix two clusters for a while
                     backoff = Math.min(2 * backoff, MAX_CAMPAIGN_PAUSE);
                     pause = backoff;
                 } else if (!transport.isTransient(failure)) {
                     throw failure.naming(subject);
                 }
-                Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + e.getMessage(), null);
-            } finally {
-                if (session != null && received == null) {
-                    session.closeAndWait(Session.CLEANUP_WAIT);
-                }
+                Threads.log(Level.WARNING, "campaigning again for \"" + name + "\": " + failure.getMessage(), null);
             }
             pause(pause);
         }
@@ -103,7 +90,7 @@ final class Election {
     void observe(Consumer<Optional<Leader>> observer) throws InterruptedException {
         Optional<Leader> reported = Optional.empty();
         boolean first = true;
-        try (Changes changes = new Changes(transport, null, sessions.closing)) {
+        try (Changes changes = new Changes(transport, sessions.closing)) {
             while (true) {
                 JsonNode read;
                 try {
@@ -129,64 +116,6 @@ final class Election {
         }
     }
 
-    private Session open(long ttl) throws InterruptedException {
-        return new Call<>(sessions.closing, abort -> sessions.open(List.of(name), subject, ttl, abort),
-                Session::abandon).await();
-    }
-
-    private void checkCluster(Session session) throws InterruptedException {
-        new Call<>(sessions.closing, abort -> {
-            abort.add(() -> session.renewer.failWaiter(abort::exception));
-            return session.checkCluster();
-        }).await();
-    }
-
-    /** Adds a candidate, and waits until no older one is left. */
-    private Grant campaign(Session session, String value, long started) throws InterruptedException {
-        String key = session.keyUnder(name);
-        Request create = session.own(Request.create(key, value, session.lease()).asStep());
-        Response created = transport.call(create, session.ended);
-        if (created.gone()) {
-            throw entryGone(session);
-        }
-        long token = created.require().findPath("create_revision").asLong();
-        // The candidate itself, and its predecessor.
-        Request newest = Request.range(candidates().put("max_create_revision", token).put("sort_target", "CREATE")
-                .put("sort_order", "DESCEND").put("limit", 2).put("keys_only", true)).asStep();
-        try (Changes changes = new Changes(transport, session.cluster, session.ended)) {
-            while (true) {
-                JsonNode read;
-                try {
-                    read = transport.call(session.own(newest), session.ended).require();
-                } catch (UnavailableException e) {
-                    session.ended.check();
-                    continue; // the candidate keeps its position while its lease lasts
-                }
-                if (tokenOf(read) != token) {
-                    throw entryGone(session);
-                }
-                if (read.path("kvs").size() == 1) {
-                    break;
-                }
-                changes.await(keyOf(read.at("/kvs/1")), read);
-            }
-        }
-        session.renewer.monitor(name, Request.get(key), read -> tokenOf(read) == token);
-        return new Call<>(sessions.closing, abort -> {
-            abort.add(() -> session.renewer.failWaiter(abort::exception));
-            return Grant.of(session, Map.of(name, token), LockOptions.Bounds.NONE, started);
-        }).await();
-    }
-
-    private LockLostException entryGone(Session session) throws InterruptedException {
-        LockLostException cause = new Call<>(sessions.closing, abort -> {
-            abort.add(() -> session.renewer.failWaiter(abort::exception));
-            return session.renewer.explain(null, Session.TAKEN, transport.timeout);
-        }).await();
-        session.ended.check();
-        return cause;
-    }
-
     private JsonNode readOldest(boolean first) throws InterruptedException {
         ObjectNode oldest = candidates().put("sort_target", "CREATE").put("sort_order", "ASCEND").put("limit", 1);
         Request range = Request.range(oldest);
@@ -201,12 +130,8 @@ final class Election {
         return Json.object().put("key", keyValue.path("key").asText());
     }
 
-    private static long tokenOf(JsonNode read) {
-        return read.at("/kvs/0/create_revision").asLong();
-    }
-
     private static Optional<Leader> leaderOf(JsonNode read) {
-        long token = tokenOf(read);
+        long token = read.at("/kvs/0/create_revision").asLong();
         return token == 0 ? Optional.empty() : Optional.of(new Leader(Json.decode(read.at("/kvs/0/value")), token));
     }
 }

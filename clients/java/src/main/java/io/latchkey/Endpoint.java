@@ -131,7 +131,8 @@ final class Endpoint implements Clusters.Surveyed {
         long sent = Clock.now();
         return http.post(route, request, authorization, reply -> false).thenApply(reply -> {
             byte[] body = reply.body();
-            Response response = new Response(reply.status(), Json.parse(body), sent, reply.cluster());
+            Response response = new Response(reply.status(), Json.parse(body), sent, reply.cluster(), false)
+                    .representative();
             if (request.cluster() != null && reply.cluster() != null && !request.cluster().equals(reply.cluster())) {
                 throw new CompletionException(new RetryException("it belongs to cluster " + reply.cluster()
                         + ", and the session to cluster " + request.cluster(), "wrong_cluster", reply));
@@ -146,7 +147,7 @@ final class Endpoint implements Clusters.Surveyed {
                 throw new CompletionException(new RetryException(message, null, reply));
             }
             if (response.retryable()) {
-                throw new CompletionException(new RetryException(response.message(), response.code(), reply));
+                throw new CompletionException(new RetryException(response, reply));
             }
             return response;
         });

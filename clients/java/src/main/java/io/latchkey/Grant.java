@@ -161,7 +161,8 @@ public final class Grant implements AutoCloseable {
     }
 
     private void throwIfLost() {
-        LockLostException loss = state.loss();
+        LockLostException late = session.lateLoss();
+        LockLostException loss = late == null ? state.loss() : late;
         if (loss != null) {
             throw loss;
         }

@@ -23,7 +23,10 @@ import javax.net.ssl.SSLContext;
  * resolves the name for every request and uses only the first address, and it cannot bypass its connection pool.
  */
 final class Http {
-    private static final int MAX_IDLE = 64;
+    /** Enough for all requests that a client has in flight while the cluster is healthy, except those of waiters. */
+    private static final int MAX_IDLE = Window.WIDE + 2 * Window.NARROW;
+    /** The idle connections that waiters leave to other requests while handshakes queue up. */
+    private static final int SPARE = 2 * Window.NARROW;
     /** Less than the 60 s of common proxies. */
     private static final long IDLE_TIMEOUT = 50 * Clock.SECOND;
     /** The head start of a renewal's TLS handshake over a call's, and of a call's over a waiter's. */
@@ -34,6 +37,7 @@ final class Http {
     BiConsumer<InetAddress, String> onCluster = (address, cluster) -> { };
 
     private final URI origin;
+    private final String host;
     private final SSLContext tls;
     private final Handshakes handshakes = new Handshakes();
     /** Newest first, because the connection that worked last is the most likely to be alive. */
@@ -54,6 +58,7 @@ final class Http {
 
     Http(String url, SSLContext tls) {
         origin = URI.create(URI.create(url).toASCIIString());
+        host = hostHeader(origin);
         try {
             this.tls = tls == null && secure(origin) ? SSLContext.getDefault() : tls;
         } catch (NoSuchAlgorithmException e) {
@@ -145,7 +150,7 @@ final class Http {
         boolean get = request.body().isEmpty();
         byte[] body = get ? new byte[0] : request.body().toString().getBytes(StandardCharsets.UTF_8);
         byte[] head = ((get ? "GET " : "POST ") + origin.getRawPath() + request.path()
-                + " HTTP/1.1\r\nHost: " + hostHeader(origin)
+                + " HTTP/1.1\r\nHost: " + host
                 + "\r\nUser-Agent: latchkey-java\r\nContent-Type: application/json\r\nContent-Length: " + body.length
                 + (request.cluster() == null ? "" : "\r\nLatchkey-Cluster: " + request.cluster())
                 + (token == null ? "" : "\r\nAuthorization: " + token) + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
@@ -160,7 +165,7 @@ final class Http {
         if (closed) {
             throw LatchkeyException.closed();
         }
-        boolean yields = request.blocks() && idle.size() < MAX_IDLE && congested();
+        boolean yields = request.blocks() && idle.size() < SPARE && congested();
         Connection found = pooled && request.renews() ? takeIdle(address, one -> one.reserved) : null;
         if (found == null && pooled && !yields) {
             found = takeIdle(address, one -> !one.reserved || request.logsIn()); // renewals need the login too

@@ -166,7 +166,7 @@ public final class LatchkeyClient implements AutoCloseable {
     public <T, E extends Exception> T lead(String election, String value, Duration ttl, LeaderTask<T, E> task)
             throws E, InterruptedException {
         Objects.requireNonNull(task, "task");
-        return new Election(transport, sessions, election).<T, E>lead(Json.checkText(value, "value"),
+        return new Election(sessions, locks, election).<T, E>lead(Json.checkText(value, "value"),
                 LockOptions.positive(ttl, "ttl"), term -> {
                     term.interruptOnLoss();
                     return task.run(term);
@@ -196,7 +196,7 @@ public final class LatchkeyClient implements AutoCloseable {
 
     /** Returns the leader of an election, if there is one. The result can be outdated when it arrives. */
     public Optional<Leader> leader(String election) throws InterruptedException {
-        return new Election(transport, sessions, election).leader();
+        return new Election(sessions, locks, election).leader();
     }
 
     /**
@@ -207,7 +207,7 @@ public final class LatchkeyClient implements AutoCloseable {
      * @throws LatchkeyException if the client is closed, or the server rejects the request
      */
     public void observeLeader(String election, Consumer<Optional<Leader>> observer) throws InterruptedException {
-        new Election(transport, sessions, election).observe(Objects.requireNonNull(observer, "observer"));
+        new Election(sessions, locks, election).observe(Objects.requireNonNull(observer, "observer"));
     }
 
     /**
@@ -234,7 +234,7 @@ public final class LatchkeyClient implements AutoCloseable {
     }
 
     private Candidate candidate(String election, String value, Duration ttl, Consumer<OptionalLong> onChange) {
-        return new Candidate(new Election(transport, sessions, election), Json.checkText(value, "value"),
+        return new Candidate(new Election(sessions, locks, election), Json.checkText(value, "value"),
                 LockOptions.positive(ttl, "ttl"), onChange).start();
     }
 

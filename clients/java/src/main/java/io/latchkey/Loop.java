@@ -30,6 +30,7 @@ final class Loop {
 
     /** Null while there is no thread. */
     private static Selector selector;
+    private static Thread thread;
 
     private Loop() {
     }
@@ -42,7 +43,8 @@ final class Loop {
         try {
             Selector opened = Selector.open();
             try {
-                FACTORY.newThread(() -> run(opened)).start();
+                thread = FACTORY.newThread(() -> run(opened));
+                thread.start();
             } catch (OutOfMemoryError e) {
                 opened.close();
                 throw e;
@@ -56,7 +58,9 @@ final class Loop {
     static synchronized void execute(Runnable task) {
         reserve();
         TASKS.add(task);
-        selector.wakeup();
+        if (Thread.currentThread() != thread) { // the loop looks for tasks before it sleeps
+            selector.wakeup();
+        }
     }
 
     /** Runs a task after a delay in nanoseconds. A cancelled task can still run if it was already due. */
@@ -124,6 +128,7 @@ final class Loop {
     private static synchronized void stopIfUnused(Selector own) throws IOException {
         if (!Threads.inUse() && TASKS.isEmpty() && own.keys().isEmpty()) {
             selector = null;
+            thread = null;
             own.close();
         }
     }

@@ -38,24 +38,51 @@ final class Renewer {
     /** A waiter's lease may run out locally and recover, because nobody relies on it yet. */
     private boolean granted;
     private long grantedAt;
+    /** The timer of the next renewal, or null. */
+    private volatile Future<?> timer;
 
     /** The name is that of the lock which the request also checks, or null. */
     private record Renewal(Request request, String name) {
     }
 
-    /** {@code opened} is the send time of the request that opened the session. */
-    Renewer(Session session, Transport transport, long opened) {
+    /** {@code renewed} is the send time of the request that opened the lease, or last renewed it. */
+    Renewer(Session session, Transport transport, long renewed) {
         this.session = session;
         this.transport = transport;
         ended = session.ended;
         ttl = session.ttl;
         interval = Math.min(ttl / RENEWALS_PER_TTL, MAX_RENEWAL_INTERVAL);
-        renewed = opened;
+        this.renewed = renewed;
         renewWith(Request.renewSession(session.id), null);
     }
 
     synchronized void start() {
-        scheduleRenewal(renewed);
+        if (session.reused) {
+            // The acquire goes first, because a renewal would prolong an entry that a late request has left.
+            timer = Loop.after(Math.min(ttl / 20, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(renewed(), 0));
+        } else {
+            scheduleRenewal(renewed);
+        }
+        ended.add(() -> {
+            if (timer != null) {
+                timer.cancel(false);
+            }
+        });
+    }
+
+    /** Returns the send time of the last renewal that counts. */
+    synchronized long renewed() {
+        return renewed;
+    }
+
+    /** Reports whether the server has accepted a renewal other than that of the acquire. */
+    boolean hasRenewed() {
+        return accepted > 0;
+    }
+
+    /** Counts the renewal by the acquire that has granted the lock. */
+    synchronized void renewedByAcquire(long sent) {
+        renewed = Math.max(renewed, sent);
     }
 
     /** Returns the time for which the lease is guaranteed to last. */
@@ -136,7 +163,7 @@ final class Renewer {
      * @param detail describes the loss if the lease still exists
      */
     CompletableFuture<LockLostException> explain(String code, String detail, long limit) {
-        if ("session_not_found".equals(code)) {
+        if (Response.SESSION_NOT_FOUND.equals(code)) {
             return CompletableFuture.completedFuture(leaseGone(code));
         }
         Request probe = session.own(Request.renewSession(session.id).asStep());
@@ -146,7 +173,7 @@ final class Renewer {
         });
     }
 
-    private LockLostException leaseGone(String code) {
+    LockLostException leaseGone(String code) {
         return session.lost(Reason.EXPIRED, "its lease expired or was revoked", code);
     }
 
@@ -155,18 +182,19 @@ final class Renewer {
     }
 
     private void scheduleRenewal(long sent) {
-        renewWhenDue(sent, Clock.now() - sent, Pacing.earlier(MAX_RENEWAL_INTERVAL),
-                sent + Pacing.earlier(ttl / RENEWALS_PER_TTL));
+        renewWhenDue(sent, Clock.now() - sent);
     }
 
     /** A slow server gets fewer renewals, but a holder still checks for a force-release every five seconds. */
-    private synchronized void renewWhenDue(long sent, long took, long pause, long latest) {
-        long from = granted ? Math.max(sent + Math.min(took, Clock.SECOND), grantedAt) : sent + 2 * took;
-        long left = Math.min(from + pause, latest) - Clock.now();
+    private synchronized void renewWhenDue(long sent, long took) {
+        long last = Math.max(sent, renewed);
+        long from = granted ? Math.max(last + Math.min(took, Clock.SECOND), grantedAt) : last + 2 * took;
+        long due = Math.min(from + MAX_RENEWAL_INTERVAL, last + ttl / RENEWALS_PER_TTL);
+        long left = transport.batches.align(due, interval) - Clock.now();
         if (left <= 0) {
             Loop.execute(this::renew);
         } else if (!ended.fired()) {
-            Loop.after(Math.min(left, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(sent, took, pause, latest));
+            timer = Loop.after(Math.min(left, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(sent, took));
         }
     }
 
@@ -181,7 +209,8 @@ final class Renewer {
             }
         });
         Renewal sent = renewal;
-        transport.renew(sent.request(), ended, new Retry.Lease(ttl, expiry(), this::failed)).thenAccept(response -> {
+        Retry.Lease lease = new Retry.Lease(ttl, expiry(), this::failed);
+        transport.batches.renew(sent.request(), ended, lease).thenAccept(response -> {
             if (!response.gone()) {
                 response.require();
                 accepted = response.sent();

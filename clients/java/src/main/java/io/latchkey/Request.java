@@ -1,6 +1,7 @@
 package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.nio.charset.StandardCharsets;
 import java.util.HexFormat;
@@ -16,8 +17,10 @@ import java.util.function.Predicate;
  */
 record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window.Rank rank, String cluster) {
     static final String MINIMUM = "hold_at_least_ms";
+    static final String CANDIDATE = "candidate_value";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
+    private static final String RENEWALS = "/api/v1/renewals";
     private static final String LOGIN = "/v3/auth/authenticate";
     /** An endpoint that rejects a body of this many bytes is broken, and another one may work. */
     private static final int SMALL_BODY = 1024;
@@ -56,9 +59,14 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
                 r -> on(session, r) && positive(r, "ttl_ms"));
     }
 
-    static Request closeSession(String session) {
-        return new Request("/api/v1/sessions/close", Json.object().put("session_id", session),
-                r -> r.path("closed").booleanValue(), Window.Rank.RELEASE);
+    /** Also deletes the session's minimum holds on the locks to lift. */
+    static Request closeSession(String session, List<String> lift) {
+        ObjectNode body = Json.object().put("session_id", session);
+        if (!lift.isEmpty()) {
+            ArrayNode locks = body.putArray("lift");
+            lift.forEach(name -> locks.addObject().put("lock_key", name));
+        }
+        return new Request("/api/v1/sessions/close", body, r -> r.path("closed").booleanValue(), Window.Rank.RELEASE);
     }
 
     static Request acquire(ObjectNode body, long wait) {
@@ -75,18 +83,26 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
         }).asStep();
     }
 
-    /** Renews the lock's session, and also checks that the lock is still held. */
+    /** Renews the lock's session, and also checks that the lock is still held. A leader's client ID is null. */
     static Request renewLock(String session, String name, String clientId, long token) {
-        return new Request("/api/v1/locks/renew",
-                Json.object().put("lock_key", name).put("client_id", clientId).put("fencing_token", token),
+        ObjectNode body = Json.object().put("lock_key", name).put("fencing_token", token);
+        return new Request("/api/v1/locks/renew", clientId == null ? body : body.put("client_id", clientId),
                 r -> r.path("renewed").booleanValue() && on(session, r));
     }
 
-    /** Deletes the keys that keep the minimum hold of a queue entry. */
-    static Request liftMinimum(String entry) {
-        return new Request("/v3/kv/deleterange",
-                Json.object().put("key", Json.encode(entry + "-hold-")).put("range_end", Json.encode(entry + "-hold.")),
-                Request::fromGateway, Window.Rank.RELEASE);
+    /** Combines renewals of one cluster. */
+    static Request renewals(List<Request> renewals) {
+        ObjectNode body = Json.object();
+        body.putArray("renewals").addAll(renewals.stream().map(Request::body).toList());
+        return new Request(RENEWALS, body, r -> r.path("results").size() == renewals.size())
+                .in(renewals.get(0).cluster());
+    }
+
+    /** Naming the session makes the server report whether the lock was still held, also to a retry. */
+    static Request release(String session, String name, String clientId, long token, String requestId) {
+        ObjectNode body = Json.object().put("lock_key", name).put("client_id", clientId).put("fencing_token", token)
+                .put("request_id", requestId).put("session_id", session);
+        return new Request("/api/v1/locks/release", body, r -> r.path("released").isBoolean(), Window.Rank.RELEASE);
     }
 
     static Request validate(String name, long token) {
@@ -103,23 +119,8 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
         return new Request("/v3/kv/range", body, Request::fromGateway);
     }
 
-    static Request get(String key) {
-        return range(Json.object().put("key", Json.encode(key)));
-    }
-
-    /** Creates a key unless it exists. The last response of the transaction has the key. */
-    static Request create(String key, String value, long lease) {
-        ObjectNode get = Json.object();
-        get.putObject("request_range").put("key", Json.encode(key));
-        ObjectNode txn = Json.object();
-        txn.putArray("compare").addObject().put("key", Json.encode(key)).put("target", "CREATE")
-                .put("create_revision", "0");
-        ObjectNode put = Json.object();
-        put.putObject("request_put").put("key", Json.encode(key)).put("value", Json.encode(value))
-                .put("lease", Long.toString(lease));
-        txn.putArray("success").add(put).add(get);
-        txn.putArray("failure").add(get);
-        return new Request("/v3/kv/txn", txn, r -> fromGateway(r) && r.findPath("create_revision").asLong() > 0);
+    Request asInitial() {
+        return new Request(path, body, success, Window.Rank.INITIAL, cluster);
     }
 
     Request asStep() {
@@ -135,7 +136,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
     }
 
     boolean renews() {
-        return path.endsWith("/renew");
+        return path.endsWith("/renew") || path.equals(RENEWALS);
     }
 
     boolean blocks() {

@@ -2,14 +2,18 @@ package io.latchkey;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.util.Set;
+import java.util.stream.IntStream;
 
 /**
  * The response to one attempt.
  *
  * @param sent the {@link Clock} time before the attempt was sent
  * @param cluster the ID that it has named, or null
+ * @param retried whether the request has had other attempts
  */
-record Response(int status, JsonNode body, long sent, String cluster) {
+record Response(int status, JsonNode body, long sent, String cluster, boolean retried) {
+    static final String SESSION_BUSY = "session_busy";
+    static final String SESSION_NOT_FOUND = "session_not_found";
     static final String WRONG_PASSWORD = "etcdserver: authentication failed";
     static final int CONTENT_TOO_LARGE = 413;
     static final int MISDIRECTED = 421;
@@ -23,7 +27,17 @@ record Response(int status, JsonNode body, long sent, String cluster) {
             Set.of("etcdserver: user name is empty", "etcdserver: revision of auth store is old");
 
     Response(int status, JsonNode body, long sent) {
-        this(status, body, sent, null);
+        this(status, body, sent, null, false);
+    }
+
+    Response asRetried() {
+        return new Response(status, body, sent, cluster, true);
+    }
+
+    /** Returns the result of one renewal of a batch. */
+    Response item(int index) {
+        JsonNode result = body.path("results").path(index);
+        return new Response(result.path("status").asInt(), result.path("body"), sent, cluster, retried);
     }
 
     String message() {
@@ -33,6 +47,13 @@ record Response(int status, JsonNode body, long sent, String cluster) {
     /** Returns the error code, or null. etcd's gateway sends none. */
     String code() {
         return body.path("error_code").textValue();
+    }
+
+    /** Returns the first item of a batch in which all have failed, and otherwise this response. */
+    Response representative() {
+        int items = body.path("results").size();
+        return items > 0 && IntStream.range(0, items).allMatch(i -> item(i).retryable() || item(i).needsLogin())
+                ? item(0) : this;
     }
 
     boolean wrongPassword() {
@@ -52,6 +73,14 @@ record Response(int status, JsonNode body, long sent, String cluster) {
 
     boolean needsLogin() {
         return status == 401 || NEEDS_LOGIN.contains(message());
+    }
+
+    boolean notAcquired() {
+        return status == 409 && body.has("acquired");
+    }
+
+    boolean sessionGone() {
+        return SESSION_NOT_FOUND.equals(code());
     }
 
     boolean rejects(String field) {

@@ -15,9 +15,17 @@ final class RetryException extends IOException {
     final long retryAfter;
 
     RetryException(String message, String code, Reply reply) {
+        this(message, code, reply.status(), reply);
+    }
+
+    RetryException(Response response, Reply reply) {
+        this(response.message(), response.code(), response.status(), reply);
+    }
+
+    private RetryException(String message, String code, int status, Reply reply) {
         super(message);
         this.code = code;
-        refused = reply.status() == 429;
+        refused = status == 429;
         String header = reply.header("retry-after");
         retryAfter = header.matches("[0-9]{1,18}") ? Math.min(Long.parseLong(header), MAX_SECONDS) * Clock.SECOND : 0;
     }

@@ -8,15 +8,16 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
 import java.util.function.BiConsumer;
 import java.util.function.Supplier;
 
 /**
- * The lease of one acquire or campaign. Times are in nanoseconds.
+ * The use of a {@link Lease} by one acquire or campaign. Times are in nanoseconds.
  *
- * <p>Closing the session releases its locks. It also makes every delayed or duplicated attempt of the acquire fail,
- * so none can take a lock again.
+ * <p>Closing the session releases its locks. If an attempt of the acquire may still arrive, it also revokes the lease,
+ * so that the attempt cannot take a lock again.
+ *
+ * <p>Invariant: a session passes its lease on only after {@link #ended} has fired, and then sends no further request.
  */
 final class Session {
     static final String TAKEN = "it was force-released or deleted";
@@ -26,6 +27,9 @@ final class Session {
     /** Bounds how late a loss is announced after a system suspend, which timers do not count. */
     private static final long CHECK_INTERVAL = Clock.SECOND;
 
+    final Lease lease;
+    /** Whether an earlier call has opened the lease. */
+    final boolean reused;
     final String id;
     /** The cluster that opened the session, or null if its node named none. */
     final String cluster;
@@ -33,6 +37,7 @@ final class Session {
     final String subject;
     final long ttl;
     final Renewer renewer;
+    final Release release;
     final Transport transport;
     /** Fires when the holder has to stop, and at the latest when renewals stop. Its listeners must not block. */
     final Signal stopping = new Signal();
@@ -42,12 +47,11 @@ final class Session {
     final Signal limitReached = new Signal();
     /** Fires at the first call of {@link #close()}. */
     final Signal closing = new Signal();
-    /** Fires when the revocation has succeeded or was given up, or an unrevoked lease has expired. */
+    /** Fires when the release has succeeded or was given up, or an unrevoked lease has expired. */
     final Signal closed = new Signal();
+    /** Fires with a loss that only the release has found, or else when the holder stops waiting for the release. */
+    final Signal verdict = new Signal();
 
-    private final Cleanups cleanups;
-    /** The duration of the request that opened the session. */
-    private final long openedIn;
     /** The names whose queue entries are known to be gone. */
     private final Set<String> taken = ConcurrentHashMap.newKeySet();
     /** The cause of {@link #ended} after a release. */
@@ -56,8 +60,6 @@ final class Session {
     private final Signal outcome = new Signal();
     /** A minimum hold applies only if the application has received the grant. */
     private volatile boolean received;
-    /** Whether the server may have started a minimum, even if no grant has arrived. It is used on the loop. */
-    private boolean mayHaveMinimum;
     /** Null unless the application has received the grant in a block. */
     private volatile Block block;
     /** Whether the client has started to close. */
@@ -65,18 +67,27 @@ final class Session {
     /** The ends of the shortest hold, unless the server keeps that, and of the longest. */
     private volatile long keepUntil;
     private volatile long giveUpAt = Long.MAX_VALUE;
+    /** The timer of {@link #checkClock}, or null. */
+    private volatile Future<?> check;
 
     /** The subject names the locks or the election in messages. */
-    Session(Transport transport, Cleanups cleanups, List<String> names, String subject, Response opened) {
-        this.transport = transport;
-        this.cleanups = cleanups;
+    Session(Sessions sessions, List<String> names, String subject, Lease lease, boolean reused) {
+        transport = sessions.transport;
         this.subject = subject;
         this.names = names;
-        id = opened.require().path("session_id").asText();
-        cluster = opened.cluster();
-        openedIn = Clock.now() - opened.sent();
-        ttl = Math.min(TimeUnit.MILLISECONDS.toNanos(opened.body().path("ttl_ms").asLong()), Clock.FOREVER);
-        renewer = new Renewer(this, transport, opened.sent());
+        this.lease = lease;
+        this.reused = reused;
+        id = lease.id();
+        cluster = lease.cluster();
+        ttl = lease.ttl();
+        renewer = new Renewer(this, transport, lease.renewed());
+        release = new Release(this, sessions);
+        closed.add(() -> {
+            verdict.fire(released);
+            if (check != null) {
+                check.cancel(false);
+            }
+        });
         outcome.add(() -> stopping.fire(outcome::exception));
     }
 
@@ -87,20 +98,11 @@ final class Session {
 
     /** Fails unless the client trusts the session's cluster. */
     CompletableFuture<Void> checkCluster() {
-        CompletableFuture<Void> checked = transport.clusters.admit(cluster, openedIn);
+        CompletableFuture<Void> checked = transport.clusters.admit(cluster, lease.openedIn());
         if (!checked.isDone()) {
             ended.add(() -> Loop.execute(() -> checked.completeExceptionally(ended.exception())));
         }
         return checked;
-    }
-
-    long lease() {
-        return Long.parseUnsignedLong(id, 16);
-    }
-
-    /** Returns the key of the session's entry in a queue or election. */
-    String keyUnder(String name) {
-        return name + "/" + Long.toHexString(lease());
     }
 
     /** Returns the time for which the lease and the longest hold are guaranteed to last. */
@@ -122,10 +124,6 @@ final class Session {
             outcome.add(() -> reportEnd(Duration.ofNanos(Clock.now() - since)));
             checkClock();
         });
-    }
-
-    void mayHaveMinimum(boolean may) {
-        mayHaveMinimum = may;
     }
 
     /** Passes the grant to a block, or with null to other code. If it is already lost, this releases it and throws. */
@@ -166,6 +164,12 @@ final class Session {
 
     boolean wasLost() {
         return outcome.fired() && !outcome.firedWith(released);
+    }
+
+    /** Returns the loss that only the release has found, or null. Call it after the wait for the release. */
+    LockLostException lateLoss() {
+        verdict.fire(released);
+        return verdict.firedWith(released) ? null : LockLostException.from(verdict.exception());
     }
 
     LockLostException lost(Reason reason, String detail) {
@@ -211,7 +215,7 @@ final class Session {
         }
     }
 
-    /** After the shortest hold, stops the renewals and revokes the lease in the background. It is idempotent. */
+    /** After the shortest hold, stops the renewals and releases the locks in the background. It is idempotent. */
     void close() {
         if (!closing.fire(released)) {
             return;
@@ -223,7 +227,7 @@ final class Session {
         } else {
             end(released);
         }
-        ended.add(() -> Loop.execute(this::revoke));
+        ended.add(() -> Loop.execute(this::runRelease));
     }
 
     /** Like close, but ignores the shortest hold, because the application has not received the grant. */
@@ -233,7 +237,7 @@ final class Session {
         close();
     }
 
-    /** Like close. The future completes with the revocation, or this long after its start. */
+    /** Like close. The future completes with the release, or this long after its start. */
     CompletableFuture<Void> close(long limit) {
         close();
         CompletableFuture<Void> done = new CompletableFuture<>();
@@ -283,14 +287,11 @@ final class Session {
         });
     }
 
-    private void revoke() {
+    private void runRelease() {
         if (transport.closed.fired()) {
             return; // the transport outlasts every lease
         }
-        CompletableFuture<Void> revoked = !received && mayHaveMinimum ? cleanups.run(this)
-                : new Revocation(transport, own(Request.closeSession(id)), subject,
-                        Clock.now() + Math.max(ttl, transport.timeout)).run();
-        revoked.thenRun(() -> closed.fire(released));
+        release.run(received).thenRun(() -> closed.fire(released));
     }
 
     private void checkClock() {
@@ -301,16 +302,20 @@ final class Session {
             limitReached.fire(released);
         } else if (!closed.fired()) {
             // All sessions share one wake-up.
-            Threads.onTimer(Math.min(untilDue, CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL), this::checkClock);
+            check = Threads.onTimer(Math.min(untilDue, CHECK_INTERVAL - Clock.now() % CHECK_INTERVAL),
+                    this::checkClock);
         }
     }
 
     private void reportEnd(Duration held) {
-        if (outcome.firedWith(released)) {
-            report((listener, name) -> listener.released(name, held));
-        } else {
-            report((listener, name) -> listener.lost(name, held, LockLostException.from(outcome.exception())));
-        }
+        Signal result = !wasLost() && received && release.request != null ? verdict : outcome;
+        result.add(() -> {
+            if (result.firedWith(released)) {
+                report((listener, name) -> listener.released(name, held));
+            } else {
+                report((listener, name) -> listener.lost(name, held, LockLostException.from(result.exception())));
+            }
+        });
     }
 
     void report(BiConsumer<LatchkeyListener, String> event) {

@@ -31,6 +31,7 @@ class Transport {
     final Failover failover = new Failover(this);
     final Window calls = new Window(this);
     final Window renewals = new Window(this);
+    final Renewals batches = new Renewals(this);
     final Clusters clusters;
     /** The one abandoned renewal that may still finish. */
     Future<?> draining = CompletableFuture.completedFuture(null);

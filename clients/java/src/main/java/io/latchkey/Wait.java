@@ -1,7 +1,7 @@
 package io.latchkey;
 
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.function.Supplier;
+import java.util.function.LongFunction;
 
 /**
  * An acquire that blocks at the server until a deadline. Its result is the first definite response, or null if there
@@ -9,12 +9,17 @@ import java.util.function.Supplier;
  *
  * <p>Silence is normal here, so it cannot reveal a frozen node or a dead connection. The attempt is therefore
  * replaced regularly, and sooner if it may not have arrived or the client has moved.
+ *
+ * <p>A candidate stays queued after a timeout, so it polls instead: each attempt times out at the server before it
+ * would be replaced, and the next one reuses the connection.
  */
 final class Wait extends Attempts {
     /** A queued waiter must return within the five seconds for which a server keeps its position. */
     private static final long MAX_QUEUED_PAUSE = 3 * Clock.SECOND;
 
-    private final Supplier<Request> request;
+    /** Returns a request that blocks for at most the given time. */
+    private final LongFunction<Request> request;
+    private final boolean polls;
     private final long deadline;
     private final long refresh = transport.refresh;
     /** The least lifetime of an attempt after a move. It grows, so that waiters add little load to a slow cluster. */
@@ -24,11 +29,14 @@ final class Wait extends Attempts {
     private boolean moved;
     /** Whether an attempt may have entered the lock's queue. */
     private boolean queued;
+    /** Whether the newest attempt is a poll that has timed out at the server. */
+    private boolean polled;
 
-    Wait(Transport transport, Supplier<Request> request, Signal abort, long deadline) {
+    Wait(Transport transport, LongFunction<Request> request, Signal abort, long deadline, boolean polls) {
         super(transport, abort);
         this.request = request;
         this.deadline = deadline;
+        this.polls = polls;
     }
 
     @Override
@@ -37,6 +45,11 @@ final class Wait extends Attempts {
         if (newest == null) {
             transport.failover.waiters.add(this);
             send(transport.failover.preferred(), true, true);
+        } else if (polls && done != null && done.response != null && done.response.notAcquired()) {
+            if (done == newest) {
+                polled = true;
+                refreshAt = newest.started + refresh / 10;
+            }
         } else if (done != null && done.response != null) {
             return finish(done.response);
         } else if (now >= end) {
@@ -46,7 +59,7 @@ final class Wait extends Attempts {
             backOff(done, now);
             retryAt = Math.min(retryAt, queued ? now + Pacing.earlier(MAX_QUEUED_PAUSE) : NEVER);
         } else if (done == null && now >= replaceAt()) {
-            if (retryAt == NEVER && now < newest.started + 3 * refresh && transport.congested()) {
+            if (retryAt == NEVER && !polled && now < newest.started + 3 * refresh && transport.congested()) {
                 // Replacements that queue for a handshake would displace the attempts that have reached the server.
                 return Math.min(now + ThreadLocalRandom.current().nextLong(refresh / 10), end);
             }
@@ -76,6 +89,9 @@ final class Wait extends Attempts {
         if (retryAt != NEVER) {
             int target = moved ? preferred : retryTarget;
             send(target, refused, target != preferred); // no renewal notices if another node is frozen
+        } else if (polled) {
+            queued = true;
+            send(preferred, true, false);
         } else {
             queued = true;
             spacing = moved ? Math.min(spacing * 2, refresh) : refresh / 10;
@@ -84,9 +100,12 @@ final class Wait extends Attempts {
     }
 
     private void send(int target, boolean pooled, boolean doubtful) {
-        start(target, request.get(), pooled);
-        long lifetime = doubtful ? refresh / 5 + 4 * transport.pacing.latency(newest.started) : refresh;
-        refreshAt = newest.started + Pacing.earlier(Math.min(lifetime, refresh));
+        long now = transport.now();
+        long lifetime = doubtful ? refresh / 5 + 4 * transport.pacing.latency(now) : refresh;
+        lifetime = Pacing.earlier(Math.min(lifetime, refresh));
+        start(target, request.apply(polls ? lifetime : Clock.FOREVER), pooled);
+        refreshAt = now + lifetime + (polls ? transport.pacing.patience(now) : 0);
+        polled = false;
         moved = false;
     }
 

@@ -12,6 +12,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -23,11 +24,12 @@ import org.junit.jupiter.api.Timeout;
 class CleanupTest {
     private static final LockOptions HOUR = WithServer.LONG.holdAtLeast(Duration.ofHours(1));
     private static final Answer UNAVAILABLE = new Answer(503, "{}");
+    private static final Answer CLOSED = new Answer(200, "{'closed':true}");
     private static final Answer BUSY = new Answer(409, "{'acquired':false,'holders':[]}");
 
     private final AtomicInteger lifted = new AtomicInteger();
     private volatile Answer acquire = new Answer(400, "{'error':'latchkey: failed'}");
-    private volatile Answer delete = UNAVAILABLE;
+    private volatile Answer lift = UNAVAILABLE;
     private HttpServer server;
     private LatchkeyClient client;
 
@@ -38,11 +40,12 @@ class CleanupTest {
     void start() throws IOException {
         server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/api/v1/sessions",
-                exchange -> respond(exchange, new Answer(200, "{'session_id':'a','ttl_ms':120000,'closed':true}")));
+                exchange -> respond(exchange, new Answer(200, "{'session_id':'a','ttl_ms':120000}")));
         server.createContext("/api/v1/locks/acquire", exchange -> respond(exchange, acquire));
-        server.createContext("/v3/kv/deleterange", exchange -> {
-            Answer answer = delete;
-            lifted.addAndGet(answer.status() == 200 ? 1 : 0);
+        server.createContext("/api/v1/sessions/close", exchange -> {
+            boolean lifts = Json.parse(exchange.getRequestBody().readAllBytes()).has("lift");
+            Answer answer = lifts ? lift : CLOSED;
+            lifted.addAndGet(lifts && answer.status() == 200 ? 1 : 0);
             respond(exchange, answer);
         });
         server.start();
@@ -61,15 +64,15 @@ class CleanupTest {
         failClaim("retried");
         assertThrows(UnavailableException.class, () -> client.tryLock("retried", HOUR, Duration.ZERO));
         assertEquals(Optional.empty(), client.tryLock("other", HOUR, Duration.ZERO));
-        delete = new Answer(200, "{'header':{'cluster_id':'1','revision':'1'}}");
+        lift = CLOSED;
         assertEquals(Optional.empty(), client.tryLock("retried", HOUR, Server.PATIENCE));
         assertTrue(lifted.get() > 0);
     }
 
     @Test
-    void deniedDeleteIsLogged() throws Exception {
+    void deniedLiftIsLogged() throws Exception {
         try (Logs logs = new Logs()) {
-            delete = new Answer(403, "{'error':'etcdserver: permission denied'}");
+            lift = new Answer(403, "{'error':'etcdserver: permission denied'}");
             failClaim("forbidden");
             logs.await("WARNING", "forbidden", "gives up", "permission denied");
         }
@@ -86,16 +89,17 @@ class CleanupTest {
 
     @Test
     void pendingCleanupsAreBounded() throws Exception {
-        Simulation silent = new Simulation(); // its time stands still, so no cleanup ends
-        silent.call(target -> Simulation.NEVER); // the model of all requests
-        Cleanups cleanups = new Cleanups(silent, new Signal());
-        Response opened = new Response(200, Json.object().put("session_id", "a").put("ttl_ms", 1000), 0);
-        for (int i = 0; i < Cleanups.MAX_PENDING; i++) {
-            cleanups.checkRoom();
-            cleanups.run(new Session(silent, cleanups, List.of("lock" + i), "the lock", opened));
+        Simulation transport = new Simulation();
+        Sessions sessions = new Sessions(transport);
+        CompletableFuture<Void> done = new CompletableFuture<>();
+        for (int i = 0; i < Sessions.MAX_LIFTS; i++) {
+            sessions.checkRoomForLift();
+            sessions.trackLift(List.of("lock" + i), done);
         }
-        assertThrows(UnavailableException.class, cleanups::checkRoom);
-        silent.close();
+        assertThrows(UnavailableException.class, sessions::checkRoomForLift);
+        done.complete(null);
+        sessions.checkRoomForLift();
+        transport.close();
     }
 
     private void failClaim(String name) {

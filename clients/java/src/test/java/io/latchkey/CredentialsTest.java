@@ -3,6 +3,7 @@ package io.latchkey;
 import static io.latchkey.Server.eventually;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -36,6 +37,7 @@ class CredentialsTest {
     @BeforeAll
     static void start() throws Exception {
         server = new Server(null, "--bcrypt-cost=4");
+        server.awaitReuse();
         addUser("root");
         server.post("/v3/auth/enable", "{}");
         server.token = server.post("/v3/auth/authenticate", "{'name':'root','password':'old'}").get("token").asText();
@@ -138,6 +140,27 @@ class CredentialsTest {
             assertEquals(1, client.holders(name).size());
             permit("READWRITE");
             eventually(() -> client.holders(name).isEmpty());
+        }
+    }
+
+    @Test
+    void restrictedUserReusesASessionWithinItsPermissions() throws Exception {
+        try (LatchkeyClient client = builder().build()) {
+            String first = ReuseTest.cycle(client, name + "/a", WithServer.LONG);
+            assertThrows(PermissionDeniedException.class, () -> client.lock("other", WithServer.LONG));
+            assertEquals(first, ReuseTest.cycle(client, name + "/a", WithServer.LONG));
+        }
+    }
+
+    @Test
+    void wrongPasswordFailsACallOnAReusedSession() throws Exception {
+        try (LatchkeyClient waits = builder().build(); LatchkeyClient tries = builder().build()) {
+            waits.lock(name, WithServer.LONG).close();
+            tries.lock(name, WithServer.LONG).close();
+            changePassword("new");
+            assertThrows(PermissionDeniedException.class, () -> waits.lock(name, WithServer.LONG));
+            assertThrows(PermissionDeniedException.class, () -> tries.tryLock(name, WithServer.LONG, Duration.ZERO));
+            secret = "new"; // lets the clients close their sessions
         }
     }
 

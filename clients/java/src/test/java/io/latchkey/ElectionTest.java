@@ -12,6 +12,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
@@ -75,6 +76,21 @@ class ElectionTest extends WithServer {
             assertEquals(byClose ? LatchkeyException.class : InterruptedException.class,
                     leader.failure(Exception.class).getClass());
             eventually(() -> server.tokens(name, "holders").isEmpty());
+        }
+    }
+
+    @Test
+    void standbyPollsOnOneConnectionAndKeepsItsPosition() throws Exception {
+        Grant leader = client.lock(name, LONG);
+        try (Link link = new Link(server.port);
+                LatchkeyClient own = LatchkeyClient.builder(link.address).refresh(50 * Clock.MILLISECOND).build()) {
+            Job<Long> standby = Job.start(() -> own.lead(name, "", TTL, Grant::token));
+            long token = server.awaitWaiters(name, 1).get(0);
+            eventually(() -> link.acquires.get() > 10);
+            assertTrue(link.dials.get() < 5, link.dials + " connections");
+            leader.close();
+            assertEquals(token, standby.get());
+            assertEquals(Set.of("sessions", "acquire", "close"), Set.copyOf(link.takeCalls()));
         }
     }
 

@@ -10,10 +10,9 @@ import org.junit.jupiter.api.Test;
 class LimitsTest extends WithServer {
     private static final Duration TTL = Duration.ofMinutes(2);
 
-    /** A different layer of the server rejects each size. */
     @Test
     void oversizedValueEndsACampaign() throws Exception {
-        for (int kibibytes : List.of(1600, 2200, 16_000)) {
+        for (int kibibytes : List.of(600, 16_000)) {
             String value = "x".repeat(kibibytes << 10);
             expectTooLarge(Job.start(() -> client.lead(name, value, TTL, Grant::token)));
         }

@@ -31,7 +31,7 @@ class MonitorTest {
         Transport transport = new Transport(List.of(endpoint), null, Server.PATIENCE.toNanos(), Transport.REFRESH);
         try {
             Session session = new Call<>(transport.closed,
-                    abort -> new Sessions(transport).open(List.of("a"), "the lock", TTL, abort)).await();
+                    abort -> new Sessions(transport).open(List.of("a"), "the lock", TTL, false, abort)).await();
             long firstExpiry = Clock.now() + TTL;
             transport.closed.add(() -> session.ended.fire(LatchkeyException::closed));
             session.renewer.monitor("a", Request.validate("a", 1), result -> true);

@@ -31,9 +31,10 @@ class ResponsesTest {
     void foreignResponsesAreFailures() throws Exception {
         withEndpoint(endpoint -> {
             List<Request> requests = List.of(QUERY, Request.openSession("a", 1), Request.renewSession("1"),
-                    Request.closeSession("1"), Request.renewLock("1", "a", "c", 1), Request.get("a"),
-                    Request.acquire(Json.object().put("session_id", "1"), 0), Request.create("a", "b", 1),
-                    Request.login("a", "b"));
+                    Request.closeSession("1", List.of()), Request.renewLock("1", "a", "c", 1),
+                    Request.range(Json.object().put("key", "YQ==")), Request.release("1", "a", "c", 1, "r"),
+                    Request.acquire(Json.object().put("session_id", "1"), 0), Request.login("a", "b"),
+                    Request.renewals(List.of(Request.renewSession("1"))));
             for (int code : List.of(200, 401, 403, 404, 409)) {
                 for (String text : List.of("", "<html>", "null", "[]", "{}", "{\"error\":\"no\"}",
                         "{\"acquired\":true,\"renewed\":true,\"session_id\":\"2\",\"fencing_token\":1}")) {
@@ -103,7 +104,7 @@ class ResponsesTest {
         status = 413;
         body = "<html>";
         withEndpoint(endpoint -> {
-            assertThrows(LatchkeyException.class, send(endpoint, Request.create("a", "x".repeat(5000), 1))::require);
+            assertThrows(LatchkeyException.class, send(endpoint, Request.validate("x".repeat(5000), 1))::require);
             assertThrows(RetryException.class, () -> send(endpoint, QUERY));
         });
     }

@@ -135,7 +135,8 @@ class SecurityTest {
         }, true, Server.PATIENCE.toNanos());
         for (int i = 0; i < 2; i++) {
             Endpoint endpoint = new Endpoint("https://" + server.address, tls, login);
-            new Call<>(new Signal(), abort -> endpoint.send(new Http.Route(0, true, abort), Request.get("jobs/a"))
+            Request read = Request.validate("jobs/a", 1);
+            new Call<>(new Signal(), abort -> endpoint.send(new Http.Route(0, true, abort), read)
                     .whenComplete((response, failure) -> endpoint.close())).await().require();
         }
         assertEquals(1, logins.get());

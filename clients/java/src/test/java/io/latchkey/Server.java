@@ -101,6 +101,18 @@ final class Server implements AutoCloseable {
         });
     }
 
+    /** A new server names no span until it has set its cluster version. */
+    void awaitReuse() throws Exception {
+        eventually(() -> post("/api/v1/sessions", "{'lock_key':'probe','ttl_ms':2000}").has("span"));
+    }
+
+    void split(String key) throws Exception {
+        Process command = new ProcessBuilder(System.getenv("LATCHKEY_E2E_BINARY"), "shard", "split", "--endpoints",
+                url, key).redirectErrorStream(true).start();
+        String output = new String(command.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+        assertEquals(0, command.waitFor(), output);
+    }
+
     void forceRelease(String name, long fencingToken) throws Exception {
         post("/api/v1/locks/force-release", "{'lock_key':'%s','fencing_token':%s}", name, fencingToken);
     }

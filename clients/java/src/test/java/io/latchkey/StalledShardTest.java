@@ -35,8 +35,8 @@ class StalledShardTest {
             for (int i = 0; i < STALLED; i++) {
                 Loop.execute(() -> transport.renew(Request.renewSession("b"), done, lease));
             }
-            Session session = new Call<>(done,
-                    abort -> new Sessions(transport).open(List.of("a"), "the lock", 3 * Clock.SECOND, abort)).await();
+            Session session = new Call<>(done, abort -> new Sessions(transport)
+                    .open(List.of("a"), "the lock", 3 * Clock.SECOND, false, abort)).await();
             done.add(() -> session.ended.fire(LatchkeyException::closed));
             new Call<>(done, abort -> session.hold(LockOptions.Bounds.NONE, 0)).await();
             // The third attempt belongs to the second renewal, so the first has succeeded.
