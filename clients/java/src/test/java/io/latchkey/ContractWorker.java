@@ -135,6 +135,7 @@ public final class ContractWorker {
             switch (mode) {
                 case "lock" -> lock();
                 case "lead" -> client.lead(name, id, ttl, this::lead);
+                case "reuse" -> reuse();
                 case "elect" -> elect();
                 case "schedule" -> schedule();
                 case "work" -> ending.work();
@@ -191,6 +192,25 @@ public final class ContractWorker {
                 return;
             }
             System.out.println("timeout");
+        }
+    }
+
+    private void reuse() throws InterruptedException {
+        for (String command = exits.take(); command.startsWith("lock"); command = exits.take()) {
+            try {
+                try (Grant grant = client.lock(name + command.substring("lock".length()).strip(), ttl)) {
+                    System.out.println("acquired " + grant.token());
+                    if (!exits.take().equals("release")) {
+                        return;
+                    }
+                }
+                System.out.println("released");
+            } catch (LatchkeyException e) {
+                System.out.println("error " + e);
+                if (closing) {
+                    return;
+                }
+            }
         }
     }
 
