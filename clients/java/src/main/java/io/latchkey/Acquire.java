@@ -146,7 +146,8 @@ final class Acquire {
                         result -> result.path("valid").booleanValue());
             }
         });
-        if (session.lease.span() != null) {
+        // A doubtful session has to be closed, and a release before that would add work while the cluster is slow.
+        if (session.lease.span() != null && !session.release.doubtful) {
             session.release.request =
                     session.own(Request.release(session.id, first, clientId, tokens.get(first), requestId));
         }

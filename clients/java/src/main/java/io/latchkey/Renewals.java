@@ -20,7 +20,7 @@ final class Renewals {
     private static final int MAX_BYTES = 512 << 10;
     /** How long a batch collects the renewals whose timers have fired together. */
     private static final long GATHERING = 2 * Clock.MILLISECOND;
-    private static final int SLOTS_PER_INTERVAL = 16;
+    static final int SLOTS_PER_INTERVAL = 16;
 
     private final Transport transport;
     /** Takes the place of jitter, which would separate a client's renewals. */

@@ -58,8 +58,11 @@ final class Renewer {
 
     synchronized void start() {
         if (session.reused) {
-            // The acquire goes first, because a renewal would prolong an entry that a late request has left.
-            timer = Loop.after(Math.min(ttl / 20, MAX_RENEWAL_INTERVAL), () -> renewWhenDue(renewed(), 0));
+            // The acquire renews the lease, so the first renewal is due as for a new session, but before the leader's
+            // checkpoint. An immediate one could prolong an entry that a late request has left.
+            long now = Clock.now();
+            long latest = Math.max(now + ttl / 20 + interval / Renewals.SLOTS_PER_INTERVAL, renewed + ttl / 20 * 9);
+            renewWhenDue(Math.min(now, latest - interval), transport.pacing.latency(now));
         } else {
             scheduleRenewal(renewed);
         }

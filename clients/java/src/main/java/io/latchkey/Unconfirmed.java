@@ -1,7 +1,9 @@
 package io.latchkey;
 
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
@@ -10,19 +12,35 @@ import java.util.concurrent.Future;
  * The calls on reused sessions that have had no response yet. It is used on the loop.
  *
  * <p>The request that opens a session also finds an outage, a frozen node, wrong credentials and a restored cluster. A
- * blocking acquire finds none of them, because it retries without a limit and its silence is normal.
+ * blocking acquire finds none of them, because it retries without a limit and its silence is normal. So a call first
+ * tries its lock without blocking. Only if that lock was busy recently, it blocks at once, and a read confirms it.
  */
 final class Unconfirmed {
+    private static final int MAX_CONTENDED = 1024;
+    /** How long a lock counts as contended after a call has found it busy. */
+    private static final long MEMORY = 60 * Clock.SECOND;
+
     private final Transport transport;
     private final Set<Session> sessions = new HashSet<>();
+    /** The time at which each lock was found busy, oldest first. */
+    private final Map<String, Long> contended = new LinkedHashMap<>();
 
     Unconfirmed(Transport transport) {
         this.transport = transport;
     }
 
-    /** Reports whether a further call has to queue in the {@link Window}, which blocking acquires bypass. */
-    boolean isFull() {
-        return sessions.size() >= Window.WIDE;
+    /** Reports whether a call should skip the try-lock. A burst needs it, to queue in the {@link Window}. */
+    boolean blocksAtOnce(String name) {
+        Long since = contended.get(name);
+        return since != null && Clock.now() - since < MEMORY && sessions.size() < Window.WIDE;
+    }
+
+    void foundBusy(String name) {
+        contended.remove(name);
+        contended.put(name, Clock.now());
+        if (contended.size() > MAX_CONTENDED) {
+            contended.remove(contended.keySet().iterator().next());
+        }
     }
 
     /** Tracks a call until its acquire ends. If a blocking acquire stays silent, a read confirms the call. */

@@ -14,6 +14,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -104,13 +105,21 @@ class ReuseTest extends WithServer {
         Grant rival = client.lock(name, LONG);
         assertEquals(Optional.empty(), linked.tryLock(name, LONG, Duration.ZERO));
         assertEquals(Optional.empty(), linked.tryLock(name, LONG, Duration.ofMillis(20)));
-        assertEquals(List.of("acquire", "acquire"), link.takeCalls());
+        assertEquals(Set.of("acquire"), Set.copyOf(link.takeCalls()));
         CompletableFuture<Grant> waiter = linked.acquireAsync(name, LONG);
         server.awaitWaiters(name, 1);
         waiter.cancel(false);
         eventually(() -> link.calls.contains("close"));
         rival.close();
         assertNotEquals(idle, cycle(linked, name, LONG));
+    }
+
+    @Test
+    void contendedLockIsTriedFirstOnlyOnce() throws Exception {
+        waitBehindARival(linked);
+        assertEquals(List.of("acquire", "acquire", "release"), link.takeCalls());
+        waitBehindARival(linked);
+        assertEquals(WARM, link.takeCalls());
     }
 
     /** The server reports an expired session in the same way. */
@@ -134,7 +143,7 @@ class ReuseTest extends WithServer {
     void retriedAcquireClosesTheSession() throws Exception {
         link.loseResponse.set("acquire");
         assertEquals(idle, cycle(linked, name, LONG));
-        assertEquals(List.of("acquire", "acquire", "release", "close"), link.takeCalls());
+        assertEquals(List.of("acquire", "acquire", "close"), link.takeCalls());
     }
 
     @Test
@@ -178,9 +187,15 @@ class ReuseTest extends WithServer {
     void outageFailsTheCallAfterTheRequestTimeout() throws Exception {
         try (LatchkeyClient own = LatchkeyClient.builder(link.address).requestTimeout(Duration.ofSeconds(1)).build()) {
             cycle(own, name, LONG);
+            waitBehindARival(own);
+            Grant other = own.lock(name + "a", LONG);
+            cycle(own, name + "b", LONG);
+            other.close();
             link.down = true;
             link.silence();
-            assertThrows(UnavailableException.class, () -> own.lock(name, LONG));
+            Job<Grant> contended = Job.start(() -> own.lock(name, LONG));
+            assertThrows(UnavailableException.class, () -> own.lock(name + "free", LONG));
+            contended.failure(UnavailableException.class);
             link.down = false;
         }
     }
@@ -207,6 +222,7 @@ class ReuseTest extends WithServer {
             grants.add(linked.lock(name + i, LONG));
         }
         grants.forEach(Grant::close);
+        waitBehindARival(linked);
         Grant rival = client.lock(name, LONG);
         link.takeCalls();
         List<CompletableFuture<Grant>> burst = new ArrayList<>();
@@ -250,6 +266,14 @@ class ReuseTest extends WithServer {
             assertNotEquals(sessions.get(0), sessions.get(1));
             assertEquals(sessions, List.of(cycle(own, "a", LONG), cycle(own, "z", LONG)));
         }
+    }
+
+    private void waitBehindARival(LatchkeyClient own) throws Exception {
+        Grant rival = client.lock(name, LONG);
+        CompletableFuture<Grant> waiter = own.acquireAsync(name, LONG);
+        server.awaitWaiters(name, 1);
+        rival.close();
+        waiter.get().close();
     }
 
     private void expectEvents(String... expected) throws InterruptedException {
