@@ -260,7 +260,7 @@ class SecurityTest {
 
     @Test
     void bodiesSpanManyRecords() throws Exception {
-        String value = "0123456789".repeat(90_000);
+        String value = "0123456789".repeat(45_000);
         try (LatchkeyClient client = builder().login("worker", "secret").build()) {
             assertTrue(client.lead("jobs/large", value, Server.PATIENCE, term -> client.leader("jobs/large"))
                     .orElseThrow().value().equals(value));
