@@ -25,28 +25,15 @@ export function onAbort(signal: AbortSignal | undefined, listener: () => void): 
   };
 }
 
-/** Starts an operation. It returns a function that frees the operation's resources, however the wait ends. */
-export type Start<T> = (resolve: (value: T) => void, reject: (error: unknown) => void) => () => void;
-
-/** Waits for an operation until the signal aborts. */
-export async function abortable<T>(signal: AbortSignal | undefined, start: Start<T>): Promise<T> {
+/** Waits for a number of milliseconds, or fails with the signal's reason. */
+export async function sleep(delay: number, signal: AbortSignal | undefined): Promise<void> {
   signal?.throwIfAborted();
-  const cleanups: (() => void)[] = [];
-  try {
-    return await new Promise<T>((resolve, reject) => {
-      cleanups.push(onAbort(signal, () => reject(signal?.reason as Error)));
-      cleanups.push(start(resolve, reject));
-    });
-  } finally {
-    for (const cleanup of cleanups) cleanup();
-  }
-}
-
-/** Waits for a promise until the signal aborts. The promise's operation continues. */
-export function unlessAborted<T>(signal: AbortSignal, promise: Promise<T>): Promise<T> {
-  promise.catch(() => undefined); // nothing else handles it if the signal has already aborted
-  return abortable(signal, (resolve, reject) => {
-    promise.then(resolve, reject);
-    return () => undefined;
-  });
+  const { promise, resolve } = Promise.withResolvers<undefined>();
+  const wake = () => resolve(undefined);
+  const timer = setTimeout(wake, delay);
+  const unlink = onAbort(signal, wake);
+  await promise;
+  clearTimeout(timer);
+  unlink();
+  signal?.throwIfAborted();
 }

@@ -1,4 +1,4 @@
-import { abortable } from "./abort.js";
+import { sleep } from "./abort.js";
 import { describe, RequestError, warn } from "./errors.js";
 import { Hold } from "./hold.js";
 import type { Wanted } from "./messages.js";
@@ -62,11 +62,4 @@ export class Client {
     this.#warnedAt = performance.now();
     warn(message);
   }
-}
-
-function sleep(delay: number, signal: AbortSignal | undefined): Promise<undefined> {
-  return abortable(signal, (resolve) => {
-    const timer = setTimeout(() => resolve(undefined), delay);
-    return () => clearTimeout(timer);
-  });
 }

@@ -3,16 +3,29 @@ export type Loss = "expired" | "taken";
 
 const EXPIRED = -1n;
 const TAKEN = -2n;
+/** Deadlines share blocks of this many cells, because creating shared memory and passing it to a thread is slow. */
+const BLOCK_LENGTH = 1024;
 
 /**
  * The end of a lease, or its loss, in memory that both threads share. A message could not reach a blocked event loop.
  * Invariant: a loss is final. It shares one cell with the end, so a renewal cannot overwrite it.
  */
 export class Deadline {
-  readonly #cell: BigInt64Array;
+  static #block = new BigInt64Array(new SharedArrayBuffer(0));
+  static #used = 0;
 
-  constructor(readonly memory = new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT)) {
-    this.#cell = new BigInt64Array(memory);
+  constructor(
+    readonly block: BigInt64Array<SharedArrayBuffer>,
+    readonly index: number,
+  ) {}
+
+  /** Returns a deadline with a cell that has never been used. */
+  static allocate(): Deadline {
+    if (Deadline.#used === Deadline.#block.length) {
+      Deadline.#block = new BigInt64Array(new SharedArrayBuffer(BLOCK_LENGTH * BigInt64Array.BYTES_PER_ELEMENT));
+      Deadline.#used = 0;
+    }
+    return new Deadline(Deadline.#block, Deadline.#used++);
   }
 
   /** Moves the end, unless the lease is lost. */
@@ -34,10 +47,10 @@ export class Deadline {
 
   #change(next: (end: bigint) => bigint): bigint {
     for (;;) {
-      const state = Atomics.load(this.#cell, 0);
+      const state = Atomics.load(this.block, this.index);
       if (state < 0n) return state;
       const changed = next(state);
-      if (Atomics.compareExchange(this.#cell, 0, state, changed) === state) return changed;
+      if (Atomics.compareExchange(this.block, this.index, state, changed) === state) return changed;
     }
   }
 }

@@ -1,11 +1,9 @@
 import { onAbort } from "./abort.js";
-import { Clock } from "./clock.js";
-import { Deadline } from "./deadline.js";
 import { LatchkeyError, lockLost, LockLostError, meansNotRun, NestedCallError } from "./errors.js";
 import { asObject } from "./json.js";
-import { toError, toFailure, type Ended, type Failure, type Granted, type HoldEvent, type Outcome, type Wanted } from "./messages.js";
+import { toError, toFailure, type Ended, type Failure, type HoldEvent, type Outcome, type Wanted } from "./messages.js";
 import { labelOf } from "./names.js";
-import { Thread, type HoldListener, type Profile } from "./thread.js";
+import { Thread, type Held, type HoldListener, type Profile } from "./thread.js";
 import type { Work } from "./types.js";
 
 /** The application's side of one hold. It runs the function, while the worker thread acquires, renews and releases. */
@@ -15,7 +13,7 @@ export class Hold implements HoldListener {
   readonly #label: string;
   /** Tells the function to stop. */
   readonly #stop = new AbortController();
-  readonly #granted = Promise.withResolvers<Granted | undefined>();
+  readonly #granted = Promise.withResolvers<Held | undefined>();
   readonly #ended = Promise.withResolvers<Pick<Ended, "failure" | "transient">>();
   #state: "waiting" | "working" | "finished" = "waiting";
   #outcome: Outcome = "skipped";
@@ -49,9 +47,12 @@ export class Hold implements HoldListener {
     throw toError(failure ?? { type: "other", message: `cannot acquire ${this.#label}: the wait was canceled` });
   }
 
+  grant(held: Held): void {
+    this.#granted.resolve(held);
+  }
+
   receive(event: HoldEvent): void {
-    if (event.kind === "granted") this.#granted.resolve(event);
-    else if (event.kind === "lost") this.#lose(toError(event.failure));
+    if (event.kind === "lost") this.#lose(toError(event.failure));
     else this.#end(event);
   }
 
@@ -76,9 +77,7 @@ export class Hold implements HoldListener {
   }
 
   /** Returns how the function has ended, or undefined if it must not start. */
-  async #work<T>(granted: Granted, work: Work<T>): Promise<PromiseSettledResult<T> | undefined> {
-    const clock = new Clock(granted.clock);
-    const deadline = new Deadline(granted.deadline);
+  async #work<T>({ token, clock, deadline }: Held, work: Work<T>): Promise<PromiseSettledResult<T> | undefined> {
     const check = () => {
       if (this.#state === "finished" || this.#loss) return;
       const loss = deadline.check(clock.read());
@@ -88,12 +87,12 @@ export class Hold implements HoldListener {
     if (signal.aborted) return undefined;
 
     this.#state = "working";
-    const [result] = await Promise.allSettled([(async () => this.#refuseGenerator(await work({ token: granted.token, signal })))()]);
+    const [result] = await Promise.allSettled([(async () => this.#refuseGenerator(await work({ token, signal })))()]);
     check();
     this.#state = "finished";
     if (this.#loss) this.#outcome = "lost";
     else this.#outcome = result.status === "fulfilled" ? "returned" : "threw";
-    this.#stop.abort(new LatchkeyError(`${this.#label} is being released, because its function has ended`));
+    this.#stop.abort(withoutStack(`${this.#label} is being released, because its function has ended`));
     return result;
   }
 
@@ -131,19 +130,41 @@ function isGenerator(value: unknown): boolean {
   return iterable && typeof object.next === "function" && typeof object.return === "function";
 }
 
+/** Returns an error whose stack would show only this module, and cost more than the rest of a call on this thread. */
+function withoutStack(message: string): LatchkeyError {
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", 0); // unlike an assignment, it tolerates frozen intrinsics
+  const error = new LatchkeyError(message);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return error;
+}
+
+const CHECK = Symbol("check");
+type CheckingSignal = AbortSignal & { [CHECK]: () => void };
+
+function checkedProperty(name: "aborted" | "reason"): PropertyDescriptor {
+  return {
+    get(this: CheckingSignal): unknown {
+      this[CHECK]();
+      return Reflect.get(AbortSignal.prototype, name, this);
+    },
+  };
+}
+
+/** All signals share these functions, and so keep one shape in the engine. */
+const CHECKED_PROPERTIES = Object.entries<PropertyDescriptor>({
+  aborted: checkedProperty("aborted"),
+  reason: checkedProperty("reason"),
+  throwIfAborted: {
+    value(this: AbortSignal) {
+      if (this.aborted) throw this.reason;
+    },
+  },
+});
+
 /** Makes a signal call `check` before it reports its state, so that it does not depend on a message. */
 function checking(signal: AbortSignal, check: () => void): AbortSignal {
-  for (const property of ["aborted", "reason"]) {
-    Object.defineProperty(signal, property, {
-      get() {
-        check();
-        return Reflect.get(AbortSignal.prototype, property, signal) as unknown;
-      },
-    });
-  }
-  return Object.defineProperty(signal, "throwIfAborted", {
-    value() {
-      if (signal.aborted) throw signal.reason;
-    },
-  });
+  Object.defineProperty(signal, CHECK, { value: check });
+  for (const [name, descriptor] of CHECKED_PROPERTIES) Object.defineProperty(signal, name, descriptor);
+  return signal;
 }

@@ -63,9 +63,16 @@ export type ToWorker =
 export interface Granted {
   kind: "granted";
   hold: number;
-  token: bigint;
+  token: string;
+  /** The index of the hold's deadline in the block of the last "memory" message. */
+  cell: number;
+}
+
+/** The shared memory for the grants that follow. */
+export interface Memory {
+  kind: "memory";
   clock: SharedArrayBuffer;
-  deadline: SharedArrayBuffer;
+  deadlines: BigInt64Array<SharedArrayBuffer>;
 }
 
 /** The last message of a hold. It follows the release. */
@@ -77,9 +84,9 @@ export interface Ended {
   transient: boolean;
 }
 
-export type HoldEvent = Granted | Ended | { kind: "lost"; hold: number; failure: Failure };
+export type HoldEvent = Ended | { kind: "lost"; hold: number; failure: Failure };
 
-export type FromWorker = HoldEvent | { kind: "credentials"; client: number } | { kind: "warning" | "debug"; text: string };
+export type FromWorker = Memory | Granted | HoldEvent | { kind: "credentials"; client: number } | { kind: "warning" | "debug"; text: string };
 
 /** An error as plain data. A structured clone would lose its class and fields. */
 export type Failure = { message: string } & (

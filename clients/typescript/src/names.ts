@@ -7,9 +7,12 @@ export function labelOf(kind: Wanted["kind"], name: string): string {
   return `${kind === "lock" ? "lock" : "the leadership of"} ${JSON.stringify(name)}`;
 }
 
+let host: string | undefined;
+
 /** Returns a unique name that tells an operator the host and process of a holder. */
 export function holderName(): string {
-  const host = process.getBuiltinModule("node:os").hostname();
-  const random = process.getBuiltinModule("node:crypto").randomBytes(8);
-  return `${host.slice(0, 200)}:${process.pid}:${random.toString("hex")}`;
+  host ??= process.getBuiltinModule("node:os").hostname().slice(0, 200);
+  // Unlike randomBytes, randomUUID draws from a buffer. Its first and last eight digits are all random.
+  const uuid = process.getBuiltinModule("node:crypto").randomUUID();
+  return `${host}:${process.pid}:${uuid.slice(0, 8)}${uuid.slice(-8)}`;
 }

@@ -5,8 +5,10 @@
 
 import type { Worker } from "node:worker_threads";
 
+import { Clock } from "./clock.js";
+import { Deadline } from "./deadline.js";
 import { describe, LatchkeyError, warn } from "./errors.js";
-import type { CallbackResult, FromWorker, HoldEvent, Settings, ToWorker, Wanted } from "./messages.js";
+import type { CallbackResult, FromWorker, Granted, HoldEvent, Settings, ToWorker, Wanted } from "./messages.js";
 import { WORKER_SOURCE } from "./worker-source.js";
 
 const debug = process.getBuiltinModule("node:util").debuglog("latchkey");
@@ -17,7 +19,15 @@ export interface Profile {
   credentials: () => Promise<CallbackResult>;
 }
 
+/** A grant, with the shared memory that tells whether it is still valid. */
+export interface Held {
+  token: bigint;
+  clock: Clock;
+  deadline: Deadline;
+}
+
 export interface HoldListener {
+  grant(held: Held): void;
   receive(event: HoldEvent): void;
   /** Replaces all further events if the worker has died. */
   abandon(why: string): void;
@@ -36,6 +46,7 @@ export class Thread {
     this.send({ kind: "drop", client });
   });
   #lastId = 0;
+  #memory: { clock: Clock; deadlines: Deadline["block"] } | undefined;
 
   /** Returns the running thread, or starts one. `label` names the caller's claim in errors. */
   static get(label: string): Thread {
@@ -49,7 +60,9 @@ export class Thread {
 
   private constructor() {
     this.#worker = startWorker();
-    this.#worker.on("message", (message: FromWorker) => this.#receive(message));
+    this.#worker.on("message", (messages: FromWorker[]) => {
+      for (const message of messages) this.#receive(message);
+    });
     this.#worker.on("error", (error) => this.#die(describe(error)));
     this.#worker.on("exit", (code) => this.#die(`exit code ${code}`));
     this.#worker.unref();
@@ -89,7 +102,12 @@ export class Thread {
       case "credentials":
         void this.#sendCredentials(message.client);
         break;
+      case "memory":
+        this.#memory = { clock: new Clock(message.clock), deadlines: message.deadlines };
+        break;
       case "granted":
+        this.#grant(message);
+        break;
       case "lost":
         this.#holds.get(message.hold)?.receive(message);
         break;
@@ -98,6 +116,12 @@ export class Thread {
         this.#holds.delete(message.hold);
         if (this.#holds.size === 0) this.#worker.unref();
     }
+  }
+
+  #grant({ hold, token, cell }: Granted): void {
+    if (!this.#memory) throw new LatchkeyError("the client's worker thread has sent a grant without its memory");
+    const { clock, deadlines } = this.#memory;
+    this.#holds.get(hold)?.grant({ token: BigInt(token), clock, deadline: new Deadline(deadlines, cell) });
   }
 
   async #sendCredentials(client: number): Promise<void> {

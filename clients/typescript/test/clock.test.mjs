@@ -66,8 +66,8 @@ test("without a boot clock, a step back hides no later suspend", () => {
 });
 
 test("a loss that one thread has seen is final for both", () => {
-  const worker = new Deadline();
-  const application = new Deadline(worker.memory);
+  const worker = Deadline.allocate();
+  const application = new Deadline(worker.block, worker.index);
   worker.extend(100);
   assert.equal(application.check(99), undefined);
   assert.equal(application.check(100), "expired");

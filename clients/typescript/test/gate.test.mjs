@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 
+import { Aborter } from "../dist/worker/aborter.js";
 import { Gate } from "../dist/worker/gate.js";
 
 const limit = { deadline: () => Infinity };
@@ -21,9 +22,9 @@ test("a gate admits nothing while a higher one has a queue", async () => {
 
 test("a slot that meets an aborted waiter goes to the next, and is freed only once", async () => {
   const gate = new Gate(1, patience);
-  const caller = new AbortController();
+  const caller = new Aborter();
   const leave = await gate.enter(limit);
-  const aborted = assert.rejects(gate.enter({ ...limit, signal: caller.signal }));
+  const aborted = assert.rejects(gate.enter({ ...limit, signal: caller }));
   const [second, third] = [gate.enter(limit), gate.enter(limit)];
   caller.abort();
   leave();

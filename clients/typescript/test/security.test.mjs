@@ -8,7 +8,7 @@ import { inspect } from "node:util";
 
 import { Client } from "latchkey-client";
 
-import { block, eventually, Server, tempDir } from "./server.mjs";
+import { block, eventually, Server, tempDir, unlessStalled } from "./server.mjs";
 
 const dir = tempDir();
 const ttlMs = 120_000;
@@ -96,7 +96,7 @@ test("holders share one login after their token has expired, although the callba
   let logins = 0;
   const endpoints = await server.proxy(({ path, token }) => {
     if (path.endsWith("/authenticate")) logins++;
-    if (path.endsWith("/locks/renew")) tokens.add(token);
+    if (/\/(renew|renewals)$/.test(path)) tokens.add(token);
   });
   const client = new Client({ endpoints, credentials: () => (logins === 0 ? login : new Promise(() => undefined)) });
   const hold = (_, i) => client.withLock(`jobs/${i}`, { ttlMs }, () => eventually(() => tokens.size > 1));
@@ -108,6 +108,21 @@ test("a holder logs in again while the event loop is blocked", async () => {
   certificate("jwt", "/CN=jwt");
   const server = await startWithAuth([`--auth-token=jwt,priv-key=${join(dir, "jwt.key")},sign-method=ES256,ttl=3s`]);
   await new Client({ endpoints: server.address, credentials: () => login }).withLock("jobs/a", { ttlMs: 5000 }, () => block(8000));
+});
+
+test("a restricted user reuses a session, and a password that has become wrong fails its next call", async () => {
+  const server = await startWithAuth([]);
+  const proxy = await server.recorder();
+  const client = new Client({ endpoints: proxy.endpoints, ...login, requestTimeoutMs: 600_000 });
+  await unlessStalled(async () => {
+    await client.withLock("jobs/a", { ttlMs }, () => undefined);
+    proxy.take();
+    await client.withLock("jobs/b", { ttlMs }, () => undefined);
+    assert.deepEqual(proxy.take(), ["acquire", "release"]);
+  });
+  await assert.rejects(client.withLock("other", { ttlMs }, never), { code: "permission_denied" });
+  await server.call("/v3/auth/user/changepw", { name: "worker", password: "changed" });
+  await assert.rejects(client.withLock("jobs/a", { ttlMs }, never), { name: "PermissionDeniedError", code: "unauthenticated" });
 });
 
 test("a foreign service gets no password or token", async () => {

@@ -14,6 +14,8 @@ import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const PATIENCE = 60_000;
+const INCIDENTAL = ["renew", "renewals", "validate", "version"];
+let lastName = 0;
 const cleanups = [];
 after(async () => {
   for (const cleanup of cleanups.reverse()) await cleanup();
@@ -53,6 +55,20 @@ export async function freeAddress() {
   const address = await listen(server);
   await once(server.close(), "close");
   return address;
+}
+
+/**
+ * Passes a test that counts requests if one of a few runs passes. A stall of the machine can make the client repeat a request.
+ * The function gets a different lock name for each run.
+ */
+export async function unlessStalled(run) {
+  for (let tries = 1; ; tries++) {
+    try {
+      return await run(`lock-${++lastName}`);
+    } catch (error) {
+      if (tries === 3 || !(error instanceof assert.AssertionError)) throw error;
+    }
+  }
 }
 
 export class Server {
@@ -110,16 +126,37 @@ export class Server {
     return this.call("/api/v1/locks/force-release", { lock_key: name, fencing_token: String(token) });
   }
 
-  /** Returns the address of a proxy. `intercept` gets `{ path, body, token, forward }`, and may return a response. */
+  /** Returns the address of a proxy. `intercept` gets `{ path, body, token, port, forward }`, and may return a response. */
   async proxy(intercept) {
     const proxy = http.createServer(async (request, response) => {
       const [path, body, token = ""] = [request.url, await text(request), request.headers.authorization];
       const forward = (sent = body) => this.send(path, sent, token);
-      const reply = await (async () => (await intercept({ path, body, token, forward })) ?? forward())().catch(() => OUTAGE);
+      const reply = await (async () => (await intercept({ path, body, token, port: request.socket.remotePort, forward })) ?? forward())().catch(() => OUTAGE);
       response.writeHead(reply.status, reply.headers).end(reply.text);
     });
     cleanups.push(() => proxy.close().closeAllConnections());
     return listen(proxy);
+  }
+
+  /**
+   * Returns a proxy that records each request as `{ call, body, port }`, where `port` identifies the connection.
+   * Set its `intercept` to change the responses.
+   */
+  async recorder() {
+    const recorder = {
+      requests: [],
+      intercept: undefined,
+      /** Returns the names of the calls since the last `take`. It omits the requests that a stall of the machine can add. */
+      take: () => recorder.requests.splice(0).flatMap(({ call }) => (INCIDENTAL.includes(call) ? [] : call)),
+      /** Returns the bodies of one call. */
+      sent: (name) => recorder.requests.filter(({ call }) => call === name).map(({ body }) => body),
+    };
+    recorder.endpoints = await this.proxy((request) => {
+      const recorded = { call: request.path.split("/").at(-1), body: JSON.parse(request.body || "{}"), port: request.port };
+      recorder.requests.push(recorded);
+      return recorder.intercept?.({ ...request, ...recorded });
+    });
+    return recorder;
   }
 }
 

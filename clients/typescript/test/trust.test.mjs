@@ -4,9 +4,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 
+import { Aborter } from "../dist/worker/aborter.js";
 import { Trust } from "../dist/worker/trust.js";
 
-const { signal } = new AbortController();
+const signal = new Aborter();
 const DIFFERENT = { code: "wrong_cluster", message: /different clusters/ };
 
 /** Returns fake nodes that name the given clusters, in fake time. A node without a cluster is silent. */

@@ -1,36 +1,46 @@
 // The retry policy of docs/design/clients.md.
 
 import { RequestError } from "../errors.js";
+import { Aborter } from "./aborter.js";
 import { MAX_PATIENCE, type Cluster, type Request, type Response } from "./cluster.js";
 import type { Endpoint } from "./endpoint.js";
 import { needsLogin, Transient } from "./responses.js";
-import { earlier, later, limited, now, type Limit } from "./time.js";
+import { Alarm, earlier, later, limited, now, type Limit } from "./time.js";
 
 const FIRST_PAUSE = 100;
 const MAX_PAUSE = 1000;
 /** A waiter must return within the five seconds for which the server keeps its position. */
 const MAX_RETRY_AFTER = 2500;
 const MAX_OPEN_ATTEMPTS = 4;
+/** It is small, because each early repeat of a renewal adds to an overload. */
+const PACE_JITTER = 0.05;
+/** A probe dials if the connections to its endpoint have been idle for this long. */
+const PROBE_CONNECTION_AGE = 15_000;
 /** A waiter replaces its request before a proxy's idle timeout of 15 s, and sooner if it may not have arrived. */
-const REFRESH_INTERVAL = 10_000;
-const FIRST_REFRESH = 2000;
+export const REFRESH_INTERVAL = 10_000;
+export const FIRST_REFRESH = 2000;
 /** After a failover, waiters reconnect within this time. */
 const RECONNECT_SPREAD = 1000;
 
 export interface Call extends Request {
-  /** Makes a rejected login final. Later calls have a lease to lose, so they wait for a new password. */
-  initial?: boolean;
-  /** The end of the lease that the call renews. */
-  leaseEnd?: number;
+  /**
+   * Reports whether the cluster has not served the application's call yet. A rejected login is then final.
+   * Later requests have a lease to lose, so they wait for a new password.
+   */
+  isInitial?: () => boolean;
+  /** Returns the end of the lease that the call must precede. */
+  leaseEnd?: () => number;
   /** Until this time, the server may hold the request while it waits for a lock. */
-  blocksUntil?: number;
+  blocksUntil?: number | undefined;
+  /** Replaces a blocking request periodically, before its time is over. */
+  refreshes?: boolean;
 }
 
 interface Attempt {
   endpoint: Endpoint;
   at: number;
   patience: number;
-  controller: AbortController;
+  signal: Aborter;
 }
 
 /** Retries a request until it has a response or a RequestError, or until the limit ends it. */
@@ -48,7 +58,7 @@ class Attempts {
   #open: Attempt[] = [];
   #last: Attempt;
   #preferred: Endpoint;
-  #timer: NodeJS.Timeout | undefined;
+  #timer: Alarm | undefined;
   #pause = FIRST_PAUSE;
   #probes = 0;
 
@@ -64,7 +74,7 @@ class Attempts {
   }
 
   stop(): void {
-    clearTimeout(this.#timer);
+    this.#timer?.cancel();
     this.cluster.onFailover.delete(this.#follow);
     this.#keepNewest(0);
   }
@@ -74,26 +84,29 @@ class Attempts {
   }
 
   #keepNewest(count: number): void {
-    for (const attempt of this.#open.splice(0, this.#open.length - count)) attempt.controller.abort();
+    for (const attempt of this.#open.splice(0, this.#open.length - count)) attempt.signal.abort();
   }
 
   #schedule(delay: number, action: () => void): void {
-    clearTimeout(this.#timer);
-    this.#timer = setTimeout(action, Math.max(1, delay));
+    this.#timer?.cancel();
+    this.#timer = Alarm.after(Math.max(1, delay), action);
   }
 
   /** Returns the longest time until the next attempt of a renewal: a third of the remaining lease. */
   #pace(): number {
-    return Math.max(earlier(((this.call.leaseEnd ?? Infinity) - now()) / 3), FIRST_PAUSE);
+    const third = ((this.call.leaseEnd?.() ?? Infinity) - now()) / 3;
+    return Math.max(third * (1 - PACE_JITTER * Math.random()), FIRST_PAUSE);
   }
 
   #send(endpoint: Endpoint, refreshAfter = FIRST_REFRESH + 4 * this.cluster.latency): Attempt {
     this.#keepNewest(MAX_OPEN_ATTEMPTS - 1);
     const { patience } = this.cluster;
-    const attempt = { endpoint, at: now(), patience, controller: new AbortController() };
+    const attempt = { endpoint, at: now(), patience, signal: new Aborter() };
     const stalled = this.#open.length > 0;
-    if (stalled && !this.#blocking) endpoint.closeIdle(); // they may have died silently too
-    const how = { signal: attempt.controller.signal, fresh: stalled && this.#blocking };
+    const blocking = this.#blocking;
+    // Idle connections may have died silently too, unless they have served a recent probe of another endpoint.
+    if (stalled && !blocking) endpoint.closeIdle(endpoint === this.cluster.preferred ? 0 : PROBE_CONNECTION_AGE);
+    const how = { signal: attempt.signal, fresh: stalled && blocking, drains: !blocking };
     this.#open.push(attempt);
     this.#last = attempt;
     this.#preferred = this.cluster.preferred;
@@ -101,9 +114,10 @@ class Attempts {
       (response) => this.#succeed(attempt, response),
       (error: unknown) => this.#fail(attempt, error),
     );
-    if (this.#blocking) {
+    if (blocking) {
       const untilOverdue = (this.call.blocksUntil ?? 0) - now() + patience;
-      this.#schedule(Math.min(earlier(Math.min(refreshAfter, REFRESH_INTERVAL)), untilOverdue), () => this.#refresh());
+      const untilRefresh = this.call.refreshes ? earlier(Math.min(refreshAfter, REFRESH_INTERVAL)) : Infinity;
+      this.#schedule(Math.min(untilRefresh, untilOverdue), () => this.#refresh());
     } else {
       this.#probeAfter(later(Math.min(patience * 2 ** this.#probes, MAX_PATIENCE)), now() + this.#pace());
     }
@@ -117,6 +131,11 @@ class Attempts {
 
   /** Keeps the previous request open, because the new one may reach a frozen node. */
   #refresh(): void {
+    if (this.#blocking && this.call.isInitial?.()) {
+      // The cluster may only be slow. Another call is finding that out.
+      this.#schedule(this.cluster.patience, () => this.#refresh());
+      return;
+    }
     this.#keepNewest(1);
     if (this.#blocking) this.#send(this.cluster.preferred, REFRESH_INTERVAL);
     else this.#sendOnward();
@@ -156,18 +175,20 @@ class Attempts {
     const index = this.#close(attempt);
     if (index < 0) return;
     const overtaken = index > 0 ? this.#open[0] : undefined;
+    // One stall must not raise the patience much. But if a later attempt is slow too, further probes would only add load.
+    const slowEverywhere = index < this.#open.length;
     this.stop();
     this.resolve(response);
     if (this.call.blocksUntil !== undefined) return; // a wait for a lock says nothing about the endpoints
     const { cluster } = this;
-    cluster.recordSuccess(attempt.endpoint, response.sent, attempt.patience);
+    cluster.recordSuccess(attempt.endpoint, response.sent, slowEverywhere ? MAX_PATIENCE : attempt.patience);
     if (cluster.preferred.provenAt < this.#began) cluster.failOver(cluster.preferred, attempt.endpoint, attempt.at);
     else if (overtaken) cluster.failOver(overtaken.endpoint, cluster.preferred, attempt.at);
   }
 
   #fail(attempt: Attempt, error: unknown): void {
     if (this.#close(attempt) < 0) return;
-    if (error instanceof RequestError && (this.call.initial || !needsLogin(error))) {
+    if (error instanceof RequestError && (this.call.isInitial?.() || !needsLogin(error))) {
       this.reject(error);
       return;
     }

@@ -9,7 +9,8 @@ import { Trust, type Origin } from "./trust.js";
 
 const MIN_PATIENCE = 750;
 export const MAX_PATIENCE = 8000;
-const PROBE_INTERVAL = 2000;
+/** With a shorter time between a client's probes, those of a fleet can turn a stall of a few seconds into a lasting overload. */
+const PROBE_INTERVAL = 5000;
 
 /** An idempotent request. */
 export interface Request {
@@ -20,6 +21,8 @@ export interface Request {
   body: () => object;
   /** Recognizes Latchkey's response. */
   accepts: (body: Json) => boolean;
+  /** Reads each accepted response, given the body of its attempt. If it throws, the attempt has failed. */
+  inspect?: (response: Response, body: object) => void;
 }
 
 export interface Response extends Origin {
@@ -36,6 +39,8 @@ export class Cluster {
   /** They are called if a retry has succeeded while an endpoint failed or stalled. */
   readonly onFailover = new Set<(bad: Endpoint, retriedAt: number, moved: boolean) => void>();
   #probeAt = 0;
+  /** It doubles with each probe until a request succeeds. */
+  #probeInterval = PROBE_INTERVAL;
   #preferred: Endpoint;
   #failure: { text: string; at: number; endpoint?: Endpoint | undefined } = { text: "", at: -Infinity };
   readonly #failures = new WeakMap<Endpoint, { text: string; at: number }>();
@@ -73,15 +78,22 @@ export class Cluster {
   /** Returns 0 if an overdue call may be repeated now, and otherwise the time until it may ask again. */
   claimProbe(): number {
     if (now() < this.#probeAt) return later(this.#probeAt - now() + 1);
-    this.#probeAt = now() + later(Math.max(PROBE_INTERVAL, this.patience));
+    this.#probeAt = now() + later(Math.max(this.#probeInterval, this.patience));
+    this.#probeInterval = Math.min(2 * this.#probeInterval, MAX_PATIENCE);
     return 0;
   }
 
-  /** Records a success. `patience` dates from the request, so that one stall counts once. */
-  recordSuccess(endpoint: Endpoint, sent: number, patience: number): void {
+  /** Records a success. Its latency counts up to `limit`. */
+  recordSuccess(endpoint: Endpoint, sent: number, limit: number): void {
     this.respondedAt = now();
-    this.latency = Math.max(Math.min(this.respondedAt - sent, patience), this.latency / 2);
+    this.#probeInterval = PROBE_INTERVAL;
+    this.latency = Math.max(Math.min(this.respondedAt - sent, limit), this.latency / 2);
     endpoint.provenAt = Math.max(endpoint.provenAt, sent);
+  }
+
+  /** Records a request that has become unnecessary before its response, and so took at least until now. */
+  recordUnanswered(sent: number): void {
+    this.latency = Math.max(this.latency, Math.min(now() - sent, MAX_PATIENCE));
   }
 
   failOver(bad: Endpoint, good: Endpoint, retriedAt: number): void {
@@ -111,16 +123,19 @@ export class Cluster {
   }
 
   /** Sends a request to one endpoint, and logs in if the endpoint asks for that. */
-  async attempt(endpoint: Endpoint, request: Request, how: Pick<Outgoing, "signal" | "fresh">): Promise<Response> {
+  async attempt(endpoint: Endpoint, request: Request, how: Pick<Outgoing, "signal" | "fresh" | "drains">): Promise<Response> {
     const { path, clusterId } = request;
     const send = async (token: string | undefined): Promise<Response> => {
       const sent = now();
-      const reply = await endpoint.send({ ...how, path, clusterId, body: request.body(), token });
+      const body = request.body();
+      const reply = await endpoint.send({ path, clusterId, body, token, signal: how.signal, fresh: how.fresh, drains: how.drains });
       this.trust.observe(endpoint, reply.clusterId);
       if (clusterId && reply.clusterId && reply.clusterId !== clusterId) {
         throw new Transient(`the node belongs to cluster ${reply.clusterId}, and the session to cluster ${clusterId}`);
       }
-      return { body: decode(reply, request.accepts), sent, endpoint, clusterId: reply.clusterId, latency: now() - sent };
+      const response = { body: decode(reply, request.accepts), sent, endpoint, clusterId: reply.clusterId, latency: now() - sent };
+      request.inspect?.(response, body);
+      return response;
     };
     this.addresses.refresh(false);
     const token = this.loginAt(endpoint, clusterId)?.tokenFor(endpoint);

@@ -1,7 +1,7 @@
-import { abortable } from "../abort.js";
 import { PermissionDeniedError } from "../errors.js";
 import type { CallbackResult } from "../messages.js";
 import type { Credentials } from "../types.js";
+import { abortable, type Aborter } from "./aborter.js";
 
 /** If the callback takes longer, or its thread is blocked, its previous result stands in. */
 const CALLBACK_PATIENCE = 500;
@@ -18,7 +18,7 @@ export class CredentialSource {
     return typeof this.source === "function";
   }
 
-  async get(signal: AbortSignal): Promise<Credentials> {
+  async get(signal: Aborter): Promise<Credentials> {
     const { source } = this;
     if (typeof source !== "function") return source;
     const previous = this.#latest;

@@ -1,17 +1,11 @@
-import http from "node:http";
-import https from "node:https";
 import { isIP } from "node:net";
 import type { SecureContext } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 
-import { abortable, unlessAborted } from "../abort.js";
 import { describe } from "../errors.js";
-
-/** Idle connections close after this time, so a client that is dropped leaks none. */
-const IDLE_TIMEOUT = 30_000;
-/** In characters. It leaves room for a list of several thousand holders with their metadata. */
-const MAX_RESPONSE = 32 << 20;
-const CLUSTER_HEADER = "latchkey-cluster";
+import { abortable, unlessAborted, type Aborter } from "./aborter.js";
+import { Connections } from "./connections.js";
+import type { Reply } from "./http.js";
 
 export interface Outgoing {
   path: string;
@@ -19,23 +13,17 @@ export interface Outgoing {
   body?: object;
   /** A node of another cluster rejects the request. */
   clusterId?: string | undefined;
-  signal: AbortSignal;
+  signal: Aborter;
   token?: string | undefined;
-  /** Uses a connection of its own. A long wait would not notice that an idle one has died. */
+  /** Opens a new connection. A long wait would not notice that an idle one has died. */
   fresh?: boolean;
-  /** Receives the body so far, whenever it grows. */
-  onData?: (text: string) => void;
+  /** Closes the connection after the response. */
+  closes?: boolean;
+  /** Whether the response is due promptly. After an abort, the connection then waits for it, and so stays usable. */
+  drains?: boolean;
 }
 
-/** An HTTP response that may not be Latchkey's. */
-export interface Reply {
-  status: number;
-  text: string;
-  retryAfterMs: number;
-  clusterId: string | undefined;
-}
-
-/** The connections to one address. */
+/** Sends requests to one address. */
 export class Endpoint {
   /** When the newest request was sent that has succeeded here. */
   provenAt = -Infinity;
@@ -43,10 +31,10 @@ export class Endpoint {
   wantsToken = false;
   /** Whether its host name no longer has this address. */
   retired = false;
-  readonly #target: https.RequestOptions;
+  /** Empty if the URL has an IP address. */
+  readonly #servername: string;
   readonly #prefix: string;
-  readonly #pooled: http.Agent;
-  readonly #fresh: http.Agent;
+  readonly #connections: Connections;
 
   /**
    * @param address The IP address, if it is known.
@@ -58,68 +46,53 @@ export class Endpoint {
     secureContext: SecureContext | undefined,
     private readonly resolve: () => Promise<void>,
   ) {
-    const { protocol, hostname, port } = urlToHttpOptions(url);
-    const Agent = protocol === "https:" ? https.Agent : http.Agent;
     // The certificate must have the URL's host name, although the connection goes to an address.
-    const name = (hostname ?? "").replace(/\.$/, "");
-    this.#target = { protocol, port, servername: isIP(name) ? "" : name };
+    const name = (urlToHttpOptions(url).hostname ?? "").replace(/\.$/, "");
+    this.#servername = isIP(name) ? "" : name;
     this.#prefix = url.pathname.replace(/\/+$/, "");
-    const tls: https.AgentOptions = { secureContext };
-    this.#pooled = new Agent({ ...tls, keepAlive: true, timeout: IDLE_TIMEOUT });
-    this.#fresh = new Agent(tls);
+    const security = url.protocol === "https:" ? { secureContext, servername: this.#servername } : undefined;
+    this.#connections = new Connections(Number(url.port || (security ? 443 : 80)), security);
   }
 
   get name(): string {
-    const resolved = this.#target.servername && this.address;
+    const resolved = this.#servername && this.address;
     return this.url.origin + this.#prefix + (resolved ? ` (${resolved})` : "");
   }
 
-  async send({ path, body, clusterId, signal, token, fresh, onData }: Outgoing): Promise<Reply> {
-    if (this.address === undefined) await unlessAborted(signal, this.resolve());
+  send(outgoing: Outgoing): Promise<Reply> {
+    const { address } = this;
+    const { signal, fresh, closes, drains } = outgoing;
+    if (address === undefined) return unlessAborted(signal, this.resolve()).then(() => this.send(outgoing));
     return abortable(signal, (resolve, reject) => {
-      const request = http.request({
-        ...this.#target,
-        hostname: this.address,
-        method: body ? "POST" : "GET",
-        path: this.#prefix + path,
-        agent: fresh ? this.#fresh : this.#pooled,
-        headers: {
-          host: this.url.host,
-          ...(body && { "content-type": "application/json" }),
-          ...(token && { authorization: token }),
-          ...(clusterId && { [CLUSTER_HEADER]: clusterId }),
-        },
-      });
-      let complete = false;
-      request.on("error", reject);
-      request.on("response", (response) => {
-        let text = "";
-        response.setEncoding("utf8");
-        response.on("error", reject);
-        response.on("data", (chunk: string) => {
-          text += chunk;
-          if (text.length > MAX_RESPONSE) reject(new Error("the response is too large"));
-          onData?.(text);
-        });
-        response.on("end", () => {
-          complete = true;
-          const retryAfterMs = Number(response.headers["retry-after"]) * 1000 || 0;
-          const named = response.headers[CLUSTER_HEADER];
-          resolve({ status: response.statusCode ?? 0, text, retryAfterMs, clusterId: named ? String(named) : undefined });
-        });
-      });
-      request.end(body && JSON.stringify(body));
-      return () => complete || request.destroy();
+      const connections = this.#connections;
+      const connection = (fresh ? undefined : connections.takeIdle()) ?? connections.dial(address);
+      connection.send(this.#format(outgoing), resolve, reject);
+      return () => {
+        if (closes) connection.close();
+        else if (drains) connections.putWhenAnswered(connection);
+        else connections.put(connection);
+      };
     });
   }
 
   explain(error: unknown): string {
     // A node that expects TLS closes a plain connection without a response.
-    const mayNeedTls = this.#target.protocol === "http:" && this.provenAt === -Infinity && /hang up|ECONNRESET/.test(describe(error));
+    const mayNeedTls = this.url.protocol === "http:" && this.provenAt === -Infinity && /hang up|ECONNRESET/.test(describe(error));
     return `${this.name}: ${describe(error)}${mayNeedTls ? " (if the node uses TLS, set the option tls)" : ""}`;
   }
 
-  closeIdle(): void {
-    for (const socket of Object.values(this.#pooled.freeSockets).flat()) socket?.destroy();
+  /** Closes the connections that have been idle for at least a number of milliseconds. */
+  closeIdle(minAge = 0): void {
+    this.#connections.closeIdle(minAge);
+  }
+
+  /** No header can contain a line break: the login checks its token, and the parser its cluster ID. */
+  #format({ path, body, clusterId, token }: Outgoing): string {
+    let head = `${body ? "POST" : "GET"} ${this.#prefix}${path} HTTP/1.1\r\nHost: ${this.url.host}\r\n`;
+    if (token) head += `Authorization: ${token}\r\n`;
+    if (clusterId) head += `Latchkey-Cluster: ${clusterId}\r\n`;
+    if (!body) return `${head}\r\n`;
+    const json = JSON.stringify(body);
+    return `${head}Content-Type: application/json\r\nContent-Length: ${Buffer.byteLength(json)}\r\n\r\n${json}`;
   }
 }

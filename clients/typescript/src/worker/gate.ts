@@ -1,4 +1,4 @@
-import { limited, type Limit } from "./time.js";
+import { Alarm, limited, type Limit } from "./time.js";
 
 /** Limits the operations in flight, and admits the others in order. */
 export class Gate {
@@ -24,11 +24,11 @@ export class Gate {
     else await this.#wait(limit);
     let left = false;
     const leave = () => {
-      clearTimeout(stalled);
+      stalled.cancel();
       if (!left) this.#freeSlot();
       left = true;
     };
-    const stalled = setTimeout(leave, this.patience());
+    const stalled = Alarm.after(this.patience(), leave);
     return leave;
   }
 

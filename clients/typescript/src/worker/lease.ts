@@ -1,91 +1,69 @@
 import { Deadline, type Loss } from "../deadline.js";
 import { describe, lockLost, RequestError, UnavailableError, type LatchkeyError } from "../errors.js";
-import type { Call } from "./call.js";
+import { Aborter } from "./aborter.js";
+import type { Entry } from "./claim.js";
+import type { Renewable } from "./renewals.js";
 import { isGone } from "./responses.js";
-import { Alarm, earlier, now, sleepUntil, type Limit } from "./time.js";
-import type { Transport } from "./transport.js";
-import type { Origin } from "./trust.js";
+import type { Services } from "./services.js";
+import type { Session } from "./sessions.js";
+import { Alarm, explainPause, now, sleepUntil } from "./time.js";
 
 /** The share of a TTL that the client relies on. The rest covers clock drift. */
 const SAFE_SHARE = 0.95;
 /** After a quarter of the TTL and an outage of 55%, 15% remain for a renewal to get through. */
 const RENEWALS_PER_TTL = 4;
 /** Renewals also find force-releases and frozen nodes, so a long TTL must not make them rare. */
-const MAX_RENEWAL_INTERVAL = 4000;
+export const MAX_RENEWAL_INTERVAL = 4000;
+/** A renewal may be early by this share of its interval, so that it can join others. */
+const EARLY_SHARE = 0.2;
+/** A reused session may have a stray entry. For this share of the TTL, only the acquire may renew it, which would find that entry. */
+const MIN_QUIET_SHARE = 0.05;
 const DENIAL_PAUSE = 500;
 
-export interface Session extends Origin {
-  /** In hexadecimal. */
-  id: string;
-  ttl: number;
-  /** When the request that opened it was sent. */
-  sent: number;
-}
-
-/** Identifies a held queue entry in a renewal. */
-export interface Entry {
-  lock_key: string;
-  client_id?: string;
-  fencing_token: string;
-}
-
-/** Opens a session on the shard of a name. A repeated attempt opens another, which expires unused. */
-export async function openSession(transport: Transport, name: string, ttlMs: number, limit: Limit): Promise<Session> {
-  const call: Call = {
-    path: "/api/v1/sessions",
-    clusterId: undefined,
-    body: () => ({ ttl_ms: ttlMs, lock_key: name }),
-    accepts: ({ session_id: id, ttl_ms: ttl }) => typeof id === "string" && /^[0-9a-f]+$/.test(id) && Number(ttl) > 0,
-    initial: true,
-  };
-  let response = await transport.call(call, limit);
-  if (now() > response.sent + Number(response.body.ttl_ms) / 2) {
-    response = await transport.call(call, limit); // an outage has used up most of the first lease
-  }
-  const { body, ...origin } = response;
-  return { ...origin, id: String(body.session_id), ttl: Number(body.ttl_ms) };
-}
-
-/** Renews a session, and reports its loss before the server can let it expire. */
-export class Lease {
+/** Renews a session for one call, and reports its loss before the server can let it expire. */
+export class Lease implements Renewable {
   /** The application's thread can record an expiry here too. */
-  readonly deadline = new Deadline();
+  readonly deadline = Deadline.allocate();
+  /** It is set at the grant. */
+  entry: Entry | undefined;
+  /** Whether a renewal has succeeded during this call. */
+  hasRenewed = false;
   /** Invariant: once it is set, it stays, and nothing is renewed. */
   #loss: { reason: Loss; why: string | undefined } | undefined;
-  /** Set it at the grant. Renewals then also check the entry. */
-  entry: Entry | undefined;
-  /** When the last successful renewal was sent. */
-  #renewed: number;
-  #stopped = false;
-  readonly #renewals = new AbortController();
+  /** Invariant: after it has aborted, the lease does not change the session, which may serve another call. */
+  readonly #stop = new Aborter();
   readonly #alarm: Alarm;
 
   /** @param label Names the lock or election in errors. */
   constructor(
-    private readonly transport: Transport,
-    private readonly session: Session,
+    private readonly services: Services,
+    readonly session: Session,
+    reused: boolean,
     private readonly label: string,
     private readonly onLoss: () => void,
   ) {
-    this.#renewed = session.sent;
     this.deadline.extend(this.end);
     this.#alarm = new Alarm(
       () => this.end,
       () => this.check(),
     );
-    this.#keepRenewing().catch(() => undefined); // it ends when #renewals aborts
+    this.#scheduleRenewal(reused ? quietTime(session.ttl, this.end - now()) : 0);
   }
 
-  /** The earliest time at which the lease can expire. */
   get end(): number {
-    return Math.floor(this.#renewed + this.session.ttl * SAFE_SHARE);
+    return Math.floor(this.session.renewed + this.session.ttl * SAFE_SHARE);
+  }
+
+  get lost(): boolean {
+    return this.#loss !== undefined;
   }
 
   /** Reads the clock, because after a pause other code can run before the alarm. */
   check(): void {
-    const reason = this.#stopped ? undefined : this.deadline.check(now());
+    const reason = this.#stop.aborted ? undefined : this.deadline.check(now());
     if (!reason) return;
-    const explain = () => this.#alarm.explainPause(this.#renewed) ?? this.transport.cluster.explainFailure(this.#renewed);
+    const { renewed } = this.session;
+    const explain = () => explainPause(renewed) ?? this.services.transport.cluster.explainFailure(renewed);
     this.#loss = { reason, why: reason === "expired" ? explain() : undefined };
     this.stop();
     this.onLoss();
@@ -102,66 +80,67 @@ export class Lease {
     return new RequestError(`${failed}: its lease was revoked`, "session_not_found");
   }
 
+  /**
+   * Records the grant, after which renewals also check the entry. The caller must have found the lease valid.
+   * @param renewed When the acquire was sent, if its response has reported a renewal.
+   */
+  grant(entry: Entry, renewed: number | undefined): void {
+    this.entry = entry;
+    if (renewed !== undefined) this.#advance(renewed);
+    this.#scheduleRenewal(0);
+  }
+
   /** Ends the renewals and the reports of a loss. */
   stop(): void {
-    this.#stopped = true;
+    this.#stop.abort();
     this.#alarm.cancel();
-    this.#renewals.abort(null);
+    this.services.renewals.cancel(this);
   }
 
   /** Keeps the lease until a time, unless it is lost. */
   async keepUntil(time: number): Promise<void> {
-    await sleepUntil(time, this.#renewals.signal).catch(() => undefined);
+    await sleepUntil(time, this.#stop).catch(() => undefined);
   }
 
-  /** Throws LockLostError unless the server confirms the entry. It may have been removed since the last renewal. */
-  async confirm(): Promise<void> {
-    const deadline = Math.min(this.end, now() + this.transport.timeout);
-    try {
-      await this.#renew(this.transport.limit("reach a node", undefined, deadline));
-    } catch (error) {
-      if (isGone(error) && now() < this.end) throw lockLost(this.label, "taken");
-      throw lockLost(this.label, "unconfirmed", describe(error));
-    }
+  onRenewed(sent: number): void {
+    this.check(); // a late response must not revive the lease
+    if (this.#stop.aborted) return;
+    this.hasRenewed = true;
+    this.#advance(sent);
+    this.#scheduleRenewal(0);
   }
 
-  #nextRenewal(): number {
-    return Math.min(this.#renewed + earlier(this.session.ttl / RENEWALS_PER_TTL), now() + earlier(MAX_RENEWAL_INTERVAL));
+  onRejected(error: unknown): void {
+    this.check(); // after a pause, the news of an expiry can overtake the alarm
+    if (isGone(error)) this.deadline.lose("taken");
+    this.check();
+    if (this.#stop.aborted) return;
+    // The lease still runs, and a permission may return.
+    this.services.transport.cluster.recordFailure(describe(error));
+    const latest = now() + DENIAL_PAUSE;
+    this.services.renewals.schedule(this, latest - EARLY_SHARE * DENIAL_PAUSE, latest);
   }
 
-  async #keepRenewing(): Promise<never> {
-    const { signal } = this.#renewals;
-    for (let due = this.#nextRenewal(); ; ) {
-      await sleepUntil(due, signal);
-      try {
-        const sent = await this.#renew(this.transport.limit("renew", signal, Infinity));
-        this.check(); // a late response must not revive the lease
-        if (!this.#stopped) this.#renewed = sent;
-        this.deadline.extend(this.end);
-        due = this.#nextRenewal();
-      } catch (error) {
-        this.check(); // after a pause, the news of an expiry can overtake the alarm
-        if (isGone(error)) this.deadline.lose("taken");
-        this.check();
-        signal.throwIfAborted();
-        // The lease still runs, and a permission may return.
-        this.transport.cluster.recordFailure(describe(error));
-        due = now() + earlier(DENIAL_PAUSE);
-      }
-    }
+  #advance(sent: number): void {
+    this.session.renewed = Math.max(this.session.renewed, sent);
+    this.deadline.extend(this.end);
   }
 
-  /** Returns when the successful attempt was sent. */
-  async #renew(limit: Limit): Promise<number> {
-    const { entry, session, transport } = this;
-    const call: Call = {
-      path: entry ? "/api/v1/locks/renew" : "/api/v1/sessions/renew",
-      clusterId: session.clusterId,
-      body: () => entry ?? { session_id: session.id },
-      accepts: (body) => body.session_id === session.id && Number(entry ? body.lease_time_ms : body.ttl_ms) > 0,
-      leaseEnd: this.end,
-    };
-    const { sent } = await transport.call(call, limit, entry ? transport.gates.holders : transport.gates.waiters);
-    return sent;
+  /** @param quiet The least time until the renewal. */
+  #scheduleRenewal(quiet: number): void {
+    const time = now();
+    const interval = this.session.ttl / RENEWALS_PER_TTL;
+    const latest = Math.min(this.session.renewed + interval, time + MAX_RENEWAL_INTERVAL);
+    const earliest = latest - EARLY_SHARE * Math.min(interval, MAX_RENEWAL_INTERVAL);
+    this.services.renewals.schedule(this, Math.max(earliest, time + quiet), Math.max(latest, time + (1 + EARLY_SHARE) * quiet));
   }
+}
+
+/**
+ * Returns the least time from taking an idle session to its first renewal.
+ * The acquire counts as an attempt to renew, so the next is due when a third of the remaining lease has passed.
+ */
+function quietTime(ttl: number, remaining: number): number {
+  const latest = Math.min(remaining / 3, ttl / RENEWALS_PER_TTL);
+  return Math.max(MIN_QUIET_SHARE * ttl, latest / (1 + EARLY_SHARE));
 }

@@ -1,12 +1,12 @@
-import { NotAcquiredError, RequestError } from "../errors.js";
-import { asInt64, asObjects, type Json } from "../json.js";
+import { NotAcquiredError } from "../errors.js";
+import { asObjects, type Json } from "../json.js";
 import type { WantedLock } from "../messages.js";
 import { holderName, labelOf } from "../names.js";
 import { MAX_DURATION } from "../options.js";
 import type { Call } from "./call.js";
-import type { Claim } from "./claim.js";
-import type { Session } from "./lease.js";
-import { isGone } from "./responses.js";
+import { isVerdict, removed, renewalOf, skipsRenewal, type Acquired, type Claim, type Wait } from "./claim.js";
+import type { Response } from "./cluster.js";
+import { hasCode, isGone } from "./responses.js";
 import { now, type Limit } from "./time.js";
 import type { Transport } from "./transport.js";
 
@@ -19,44 +19,59 @@ export function lockClaim(wanted: WantedLock): Claim {
   const { name, ttlMs = 10_000, waitMs = Infinity, holdAtLeastMs = 0, shared, capacity, permits = 1, metadata } = wanted;
   const label = labelOf("lock", name);
   const deadline = now() + Math.min(waitMs, MAX_DURATION);
-  const holder = { lock_key: name, client_id: holderName() };
-  const request = {
-    ...holder,
-    ...(capacity === undefined ? { mode: shared ? "shared" : "exclusive" } : { permits, of: capacity }),
-    ...(holdAtLeastMs > 0 && { hold_at_least_ms: Math.ceil(holdAtLeastMs) }),
-    request_id: holder.client_id.slice(-16),
-    keep_position: true,
-    metadata,
-  };
+  const clientId = holderName();
+  const requestId = clientId.slice(-16);
 
-  async function acquire(transport: Transport, { id: sessionId, clusterId }: Session, signal: AbortSignal) {
+  async function acquire(wait: Wait): Promise<Acquired> {
+    const { transport, session, signal, sole, isInitial } = wait;
     const call: Call = {
       path: "/api/v1/locks/acquire",
-      clusterId,
-      body: () => ({ ...request, session_id: sessionId, block_time_ms: Math.max(0, Math.floor(deadline - now())) }),
-      accepts: (body) =>
-        body.acquired === true
-          ? body.session_id === sessionId && asInt64(body.fencing_token) > 0n
-          : body.acquired === false && body.error_code === "not_acquired",
-      ...(deadline > now() && { blocksUntil: deadline }),
+      clusterId: session.clusterId,
+      body: () => {
+        if (sole) wait.attempts++;
+        return request(wait);
+      },
+      accepts: (body) => isVerdict(body, session),
+      blocksUntil: deadline > now() ? deadline : undefined,
+      refreshes: true,
+      isInitial,
     };
     const limit = transport.limit(`acquire ${label}`, signal, Math.max(deadline, now()) + transport.timeout);
-    const body = await outcome(transport, call, limit);
+    const response = await outcome(transport, call, limit);
+    const { body } = response;
     if (!body.acquired) throw notAcquired(body);
-    const entry = { ...holder, fencing_token: String(body.fencing_token) };
-    return { entry, hasMinimum: Number(body.hold_at_least_ms) >= holdAtLeastMs };
+    const entry = { lock_key: name, client_id: clientId, fencing_token: String(body.fencing_token) };
+    return { entry, requestId, renewed: renewalOf(response), hasMinimum: Number(body.hold_at_least_ms) >= holdAtLeastMs };
+  }
+
+  /** JSON omits the fields that are undefined. */
+  function request({ session, sole }: Wait): object {
+    return {
+      lock_key: name,
+      client_id: clientId,
+      request_id: requestId,
+      session_id: session.id,
+      mode: shared ? "shared" : undefined,
+      permits: capacity && permits,
+      of: capacity,
+      hold_at_least_ms: holdAtLeastMs > 0 ? Math.ceil(holdAtLeastMs) : undefined,
+      block_time_ms: Math.max(0, Math.floor(deadline - now())),
+      keep_position: true,
+      sole_lock: sole || undefined,
+      skip_renewal: skipsRenewal(session),
+      metadata,
+    };
   }
 
   /** An attempt that times out removes the queue entry, which a concurrent attempt reports as a loss. */
-  async function outcome(transport: Transport, call: Call, limit: Limit): Promise<Json> {
+  async function outcome(transport: Transport, call: Call, limit: Limit): Promise<Response> {
     for (let tries = 1; ; tries++) {
       try {
-        return (await transport.call(call, limit)).body;
+        return await transport.call(call, limit);
       } catch (error) {
         if (!isGone(error)) throw error;
-        if (now() < deadline - EARLY_TIMEOUT || tries === MAX_FINAL_TRIES) {
-          throw new RequestError(`cannot keep waiting for ${label}: ${error.message}`, error.code);
-        }
+        const mayBeTimeout = !hasCode(error, "session_not_found") && now() >= deadline - EARLY_TIMEOUT;
+        if (!mayBeTimeout || tries === MAX_FINAL_TRIES) throw removed(label, error);
       }
     }
   }
@@ -71,5 +86,5 @@ export function lockClaim(wanted: WantedLock): Claim {
     return new NotAcquiredError(`${label} was not acquired within ${waitMs} ms: ${reason}`, holders, count);
   }
 
-  return { name, label, ttlMs: Math.ceil(ttlMs), deadline, holdAtLeastMs, confirms: true, acquire };
+  return { name, label, ttlMs: Math.ceil(ttlMs), deadline, holdAtLeastMs, confirms: true, reusesSession: holdAtLeastMs === 0, acquire };
 }

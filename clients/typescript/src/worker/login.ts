@@ -1,3 +1,4 @@
+import type { Aborter } from "./aborter.js";
 import type { CredentialSource } from "./credentials.js";
 import type { Endpoint } from "./endpoint.js";
 import { decode, needsLogin, Transient } from "./responses.js";
@@ -47,7 +48,7 @@ export class Login {
   }
 
   /** Replaces a token that an endpoint has rejected, unless another request has already done so. */
-  async refresh(endpoint: Endpoint, rejected: string | undefined, signal: AbortSignal): Promise<void> {
+  async refresh(endpoint: Endpoint, rejected: string | undefined, signal: Aborter): Promise<void> {
     endpoint.wantsToken = true;
     if (this.#token !== undefined && this.#token !== rejected) return;
     if (now() >= this.#sharedUntil) {
@@ -65,7 +66,7 @@ export class Login {
     await this.#shared;
   }
 
-  async #logIn(endpoint: Endpoint, signal: AbortSignal): Promise<void> {
+  async #logIn(endpoint: Endpoint, signal: Aborter): Promise<void> {
     const credentials = await this.credentials.get(signal);
     const body = { name: credentials.user, password: credentials.password };
     const reply = await endpoint.send({ path: "/v3/auth/authenticate", body, clusterId: this.clusterId, signal });

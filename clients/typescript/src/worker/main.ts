@@ -15,12 +15,13 @@ import { lockClaim } from "./lock.js";
 import { Logins } from "./login.js";
 import { post } from "./parent.js";
 import { Releases } from "./releases.js";
-import { isGone, isWrongCluster, needsLogin } from "./responses.js";
+import { Renewals } from "./renewals.js";
+import { hasCode, isGone, needsLogin } from "./responses.js";
+import type { Services } from "./services.js";
+import { IdleSessions } from "./sessions.js";
 import { Transport } from "./transport.js";
 
-interface Client {
-  transport: Transport;
-  releases: Releases;
+interface Client extends Services {
   credentials: CredentialSource | undefined;
 }
 
@@ -59,7 +60,7 @@ function open(id: number): Client {
   const credentials = login && new CredentialSource(login === "callback" ? () => post({ kind: "credentials", client: id }) : login);
   const cluster = new Cluster(new Addresses(urls, tls && secureContext(tls)), credentials && new Logins(credentials));
   const transport = new Transport(cluster, requestTimeoutMs);
-  const client = { transport, releases: new Releases(transport), credentials };
+  const client = { transport, renewals: new Renewals(transport), releases: new Releases(transport), idle: new IdleSessions(), credentials };
   unopened.delete(id);
   clients.set(id, client);
   return client;
@@ -78,7 +79,7 @@ async function run(id: number, clientId: number, wanted: Wanted): Promise<void> 
   let transient = false;
   try {
     client ??= open(clientId);
-    const hold = new Hold(id, client.transport, client.releases, claim);
+    const hold = new Hold(id, client, claim);
     holds.set(id, hold);
     await hold.run();
   } catch (error) {
@@ -92,5 +93,5 @@ async function run(id: number, clientId: number, wanted: Wanted): Promise<void> 
 
 function isTransient({ transport, credentials }: Client, error: unknown): boolean {
   if (needsLogin(error)) return credentials?.canChange === true && transport.cluster.logins?.hasWorked === true;
-  return error instanceof UnavailableError || isGone(error) || isWrongCluster(error);
+  return error instanceof UnavailableError || isGone(error) || hasCode(error, "wrong_cluster");
 }

@@ -2,10 +2,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { describe, UnavailableError } from "../errors.js";
 import type { Call } from "./call.js";
-import { base64, entryKey, type Claim } from "./claim.js";
-import type { Session } from "./lease.js";
+import type { Claim } from "./claim.js";
 import { warn } from "./parent.js";
-import { hasHeader } from "./responses.js";
+import type { Session } from "./sessions.js";
 import { earlier, limited, now, type Limit } from "./time.js";
 import type { Transport } from "./transport.js";
 
@@ -76,16 +75,14 @@ export class Releases {
   async #try(release: Release, timeout: number): Promise<boolean> {
     const { claim, session, lifts } = release;
     const limit = this.transport.limit(`release ${claim.label}`, undefined, now() + timeout);
-    const { id: sessionId, clusterId } = session;
-    const send = (call: Omit<Call, "clusterId">) => this.transport.call({ ...call, clusterId }, limit, this.transport.gates.releases);
+    const call: Call = {
+      path: "/api/v1/sessions/close",
+      clusterId: session.clusterId,
+      body: () => ({ session_id: session.id, lift: lifts ? [{ lock_key: claim.name }] : undefined }),
+      accepts: (body) => body.closed === true,
+    };
     try {
-      await send({ path: "/api/v1/sessions/close", body: () => ({ session_id: sessionId }), accepts: (body) => body.closed === true });
-      if (lifts) {
-        // The closed session can start no further minimum hold.
-        const stem = `${entryKey(claim.name, sessionId)}-hold`;
-        const range = { key: base64(`${stem}-`), range_end: base64(`${stem}.`) };
-        await send({ path: "/v3/kv/deleterange", body: () => range, accepts: hasHeader });
-      }
+      await this.transport.call(call, limit, this.transport.gates.releases);
     } catch (error) {
       if (error instanceof UnavailableError) return false;
       warn(`cannot release ${claim.label}, so it stays busy until its ${lifts ? "minimum hold" : "lease"} ends: ${describe(error)}`);

@@ -1,9 +1,10 @@
 // Waits that end at a deadline of the lease clock. All times are in milliseconds.
 
-import { abortable, type Start } from "../abort.js";
 import { Clock } from "../clock.js";
+import { abortable, type Aborter, type Start } from "./aborter.js";
+import { Heap, type HeapItem } from "./heap.js";
 
-/** Timers ignore a suspend, so an alarm reads the clock at least this often. */
+/** Timers ignore a suspend, so the alarms' timer reads the clock at least this often. */
 const CHECK_INTERVAL = 1000;
 
 export const clock = Clock.start();
@@ -20,50 +21,82 @@ export function later(delay: number): number {
   return delay * (1 + 0.25 * Math.random());
 }
 
-/** Calls `ring` from a timer when the clock has reached a deadline, which may move. */
-export class Alarm {
-  #timer: NodeJS.Timeout | undefined;
-  #expected = 0;
-  #pause = { length: 0, end: 0 };
+/** All alarms share one timer, so an alarm costs nothing while it waits. */
+const alarms = new Heap<Alarm>();
+let timer: NodeJS.Timeout | undefined;
+/** When the timer should fire, or Infinity if it is not set. */
+let expected = Infinity;
+let lastPause = { length: 0, end: 0 };
+
+/** Calls `ring` from a timer when the clock has reached a deadline, which may move to a later time. */
+export class Alarm implements HeapItem {
+  key: number;
+  index = -1;
 
   constructor(
-    private readonly deadline: () => number,
-    private readonly ring: () => void,
+    readonly deadline: () => number,
+    readonly ring: () => void,
   ) {
-    this.#set();
+    this.key = deadline();
+    alarms.add(this);
+    const time = now();
+    if (recordPause(time) || Math.min(this.key, time + CHECK_INTERVAL) < expected - 1) setTimer();
+  }
+
+  static at(time: number, ring: () => void): Alarm {
+    return new Alarm(() => time, ring);
+  }
+
+  static after(delay: number, ring: () => void): Alarm {
+    return Alarm.at(now() + delay, ring);
   }
 
   cancel(): void {
-    clearTimeout(this.#timer);
+    alarms.remove(this);
   }
+}
 
-  /** Describes a pause of the process, if one has taken much of the time after `since`. */
-  explainPause(since: number): string | undefined {
-    this.#recordPause();
-    if (this.#pause.end <= since || this.#pause.length < (now() - since) / 4) return undefined;
-    const seconds = (this.#pause.length / 1000).toFixed(1);
-    return `the process was paused for at least ${seconds} s`;
-  }
+function setTimer(): void {
+  clearTimeout(timer);
+  expected = Infinity;
+  if (!alarms.first) return;
+  const time = now();
+  const delay = Math.max(1, Math.min(Math.ceil(alarms.first.key - time), CHECK_INTERVAL));
+  expected = time + delay;
+  timer = setTimeout(ringAlarms, delay);
+}
 
-  #recordPause(): void {
-    const end = now();
-    if (end - this.#expected > CHECK_INTERVAL / 2) this.#pause = { length: end - this.#expected, end };
+function ringAlarms(): void {
+  const time = now();
+  recordPause(time);
+  expected = time; // the alarms that are added meanwhile need not set the timer
+  for (let alarm = alarms.first; alarm && alarm.key <= time; alarm = alarms.first) {
+    alarms.remove(alarm);
+    alarm.key = alarm.deadline();
+    if (alarm.key <= time) alarm.ring();
+    else alarms.add(alarm);
   }
+  setTimer();
+}
 
-  #set(): void {
-    const delay = Math.max(1, Math.min(Math.ceil(this.deadline() - now()), CHECK_INTERVAL));
-    this.#expected = now() + delay;
-    this.#timer = setTimeout(() => {
-      this.#recordPause();
-      if (now() >= this.deadline()) this.ring();
-      else this.#set();
-    }, delay);
-  }
+/** Reports whether the timer is so late that the process must have paused. */
+function recordPause(time: number): boolean {
+  if (time - expected <= CHECK_INTERVAL / 2) return false;
+  lastPause = { length: time - expected, end: time };
+  expected = Infinity;
+  return true;
+}
+
+/** Describes a pause of the process, if one has taken much of the time after `since`. */
+export function explainPause(since: number): string | undefined {
+  if (recordPause(now())) setTimer();
+  if (lastPause.end <= since || lastPause.length < (now() - since) / 4) return undefined;
+  return `the process was paused for at least ${(lastPause.length / 1000).toFixed(1)} s`;
 }
 
 /** Ends a wait with the signal's reason, or with the result of `timeout` at the deadline. */
 export interface Limit {
-  signal?: AbortSignal | undefined;
+  signal?: Aborter | undefined;
   deadline: () => number;
   timeout: (pause: string | undefined) => Error;
 }
@@ -71,9 +104,9 @@ export interface Limit {
 /** Waits for an operation within a limit. */
 export function limited<T>(limit: Limit, start: Start<T>): Promise<T> {
   return abortable(limit.signal, (resolve, reject) => {
-    const began = now();
     const stop = start(resolve, reject);
-    const alarm: Alarm = new Alarm(limit.deadline, () => reject(limit.timeout(alarm.explainPause(began))));
+    const alarm = new Alarm(limit.deadline, () => reject(limit.timeout(explainPause(began))));
+    const began = now();
     return () => {
       alarm.cancel();
       stop();
@@ -81,9 +114,9 @@ export function limited<T>(limit: Limit, start: Start<T>): Promise<T> {
   });
 }
 
-export function sleepUntil(time: number, signal: AbortSignal | undefined): Promise<void> {
+export function sleepUntil(time: number, signal: Aborter | undefined): Promise<void> {
   return abortable(signal, (resolve) => {
-    const alarm = new Alarm(() => time, resolve);
+    const alarm = Alarm.at(time, resolve);
     return () => alarm.cancel();
   });
 }

@@ -1,4 +1,5 @@
 import { UnavailableError } from "../errors.js";
+import type { Aborter } from "./aborter.js";
 import { retry, type Call } from "./call.js";
 import type { Cluster, Response } from "./cluster.js";
 import { Gate } from "./gate.js";
@@ -20,7 +21,7 @@ export class Transport {
   }
 
   /** Returns a limit that fails with UnavailableError. `action` completes the sentence "cannot ...". */
-  limit(action: string, signal: AbortSignal | undefined, deadline = now() + this.timeout): Limit {
+  limit(action: string, signal: Aborter | undefined, deadline = now() + this.timeout): Limit {
     const began = now();
     return {
       signal,
@@ -33,7 +34,7 @@ export class Transport {
   }
 
   async call(call: Call, limit: Limit, gate?: Gate): Promise<Response> {
-    const leave = await gate?.enter(limit);
+    const leave = gate && (await gate.enter(limit));
     try {
       return await retry(this.cluster, call, limit);
     } finally {

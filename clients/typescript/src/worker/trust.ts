@@ -1,7 +1,7 @@
 // The cluster check of docs/design/cluster-check.md.
 
-import { unlessAborted } from "../abort.js";
 import { RequestError } from "../errors.js";
+import { Aborter, unlessAborted } from "./aborter.js";
 import type { Addresses, Host } from "./addresses.js";
 import type { Endpoint } from "./endpoint.js";
 import { later, now } from "./time.js";
@@ -66,7 +66,7 @@ export class Trust {
   }
 
   /** Throws RequestError unless a session belongs to the trusted cluster. */
-  async require(origin: Origin, signal: AbortSignal): Promise<void> {
+  async require(origin: Origin, signal: Aborter): Promise<void> {
     const { clusterId } = origin;
     if (clusterId === undefined) return;
     if (clusterId === this.trusted) {
@@ -137,7 +137,10 @@ export class Trust {
     const record = this.#records.get(endpoint);
     if (record) record.silentSince ??= now();
     this.#askedAt.set(endpoint, now());
-    const reply = await endpoint.send({ path: "/version", fresh: true, signal: AbortSignal.timeout(SURVEY_LENGTH) }).catch(() => undefined);
+    const signal = new Aborter();
+    const timeout = setTimeout(() => signal.abort(), SURVEY_LENGTH).unref();
+    const reply = await endpoint.send({ path: "/version", fresh: true, closes: true, signal }).catch(() => undefined);
+    clearTimeout(timeout);
     this.observe(endpoint, reply?.clusterId);
   }
 }
