@@ -166,6 +166,17 @@ const modes = {
     }
   },
 
+  async reuse() {
+    const work = async ({ token }) => {
+      say(`acquired ${token}`);
+      await nextCommand();
+    };
+    for (;;) {
+      const suffix = (await nextCommand()).slice("lock ".length);
+      await client.withLock(name + suffix, { ttlMs }, work).then(() => say("released"), sayError);
+    }
+  },
+
   async nested() {
     const work = () => {
       say("ran");
