@@ -71,7 +71,7 @@ class Trial:
 
     async def _read(self) -> None:
         # It names no cluster, so that the client follows a restored one.
-        request = {"lock_key": self._name, "fencing_token": 1}
+        request = {"lock_key": self._name, "fencing_token": 2}  # the token 1 would list all holders
         response = await self._transport.call(VALIDATE, request, Rank.INITIAL)
         if response.cluster not in (None, self._idle.session.cluster):
             self.fail(SessionEnded(may_exist=False))

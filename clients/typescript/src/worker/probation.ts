@@ -68,8 +68,8 @@ export class Probation {
     const call: Call = {
       path: "/api/v1/locks/validate",
       clusterId: this.lease.session.clusterId,
-      body: () => ({ lock_key: this.claim.name, fencing_token: 1 }), // no holder has this token
-      accepts: ({ valid }) => valid === false,
+      body: () => ({ lock_key: this.claim.name, fencing_token: 2 }), // the token 1 would list all holders
+      accepts: ({ valid }) => typeof valid === "boolean",
       isInitial: () => !this.passed,
     };
     this.#readingSince = now();

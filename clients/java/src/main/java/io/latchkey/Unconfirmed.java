@@ -65,7 +65,8 @@ final class Unconfirmed {
         if (!sessions.contains(session)) {
             return;
         }
-        Request read = session.own(Request.validate(session.names.get(0), 1));
+        // Any token will do, except 1, which would list all holders.
+        Request read = session.own(Request.validate(session.names.get(0), 2));
         CompletableFuture<Response> sent = transport.send(read, session.ended, transport.timeout);
         sent.thenAccept(Response::require).whenComplete((unused, e) -> {
             if (sessions.remove(session) && Loop.cause(e) instanceof LatchkeyException cause) {
