@@ -18,7 +18,7 @@ func TestSessionsAreReusedOnlyAfterTheUpgrade(t *testing.T) {
 	s := start(t, nil)
 	w := newWeb(t, s)
 	for _, version := range []uint32{system.ReusesSessions - 1, system.ReusesSessions} {
-		s.node.restored.Store(&system.State{Cluster: system.ClusterRecord{Version: version}})
+		s.restored.Store(&system.State{Cluster: system.ClusterRecord{Version: version}})
 		upgraded := version == system.ReusesSessions
 		_, session := w.ask(http.MethodPost, "sessions", `{"ttl_ms":600000,"lock_key":"l"}`)
 		own := fmt.Sprintf(`"lock_key":"l","request_id":"r","session_id":%q`, session["session_id"])

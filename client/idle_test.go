@@ -38,12 +38,14 @@ func TestSessionReuse(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 1)
 	connect := func(t *testing.T) (*Client, *observed) {
+		t.Helper()
 		etcd := dial(t, clientv3.Config{}, nodes...)
 		c := New(etcd.Client)
 		c.ttl = longTTL
 		return c, etcd
 	}
 	exists := func(t *testing.T, etcd *observed, id clientv3.LeaseID) bool {
+		t.Helper()
 		resp, err := etcd.TimeToLive(t.Context(), id)
 		check(t, err)
 		return resp.TTL > 0

@@ -83,7 +83,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(o.dir)) }()
-	if err := o.prepare(ctx); err != nil {
+	if err := prepare(ctx, &o); err != nil {
 		return err
 	}
 	rows := slices.DeleteFunc(o.rows(), func(r *row) bool { return !o.only.MatchString(r.title) })
@@ -99,7 +99,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 }
 
 // prepare builds the servers that have no flag, and writes the load programs.
-func (o *options) prepare(ctx context.Context) (err error) {
+func prepare(ctx context.Context, o *options) (err error) {
 	if o.latchkey == "" {
 		if o.latchkey, err = rig.BuildLatchkey(ctx, o.dir); err != nil {
 			return err
