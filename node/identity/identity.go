@@ -77,7 +77,7 @@ type Credential struct {
 // a restore and the shell drop but Kubernetes keeps. Clusters of both spellings exist, and store only derived secrets.
 func JoinCredentials(token string) []Credential {
 	spellings, bare := []string{token}, strings.TrimRight(token, "\n")
-	asText := strings.TrimRight(strings.TrimPrefix(token, "\ufeff"), "\r\n") // as a restore reads a file from Windows
+	asText := config.BareToken(token) // as a restore reads a file from Windows
 	for _, other := range []string{bare, bare + "\n", asText} {
 		if !slices.Contains(spellings, other) && token != config.DefaultClusterToken {
 			spellings = append(spellings, other)
@@ -129,14 +129,11 @@ func New(c *config.Config, self types.URLs, salt string) datadir.Identity {
 // PublicSecrets returns the secrets that anyone can derive for a cluster with a salt.
 func PublicSecrets(salt string) []datadir.Secret {
 	var secrets []datadir.Secret
-	for _, token := range config.PublicTokens() {
-		for _, ending := range []string{"", "\n", "\r\n"} {
-			spelling := token + ending
-			migrated := MigratedSecret(DeploymentID(spelling, ""))
-			secrets = append(secrets,
-				datadir.Secret{Peer: PeerSecret(spelling, salt), Join: PeerSecret(spelling, "")},
-				datadir.Secret{Peer: migrated, Join: migrated})
-		}
+	for _, spelling := range config.PublicSpellings() {
+		migrated := MigratedSecret(DeploymentID(spelling, ""))
+		secrets = append(secrets,
+			datadir.Secret{Peer: PeerSecret(spelling, salt), Join: PeerSecret(spelling, "")},
+			datadir.Secret{Peer: migrated, Join: migrated})
 	}
 	return secrets
 }
