@@ -23,7 +23,7 @@ var servedWhileCorrupt = []string{
 	// Operators disarm the alarm.
 	"SetAlarm",
 	// These read no keys.
-	"BatchShard", "Divided", "LeaseNear", "Metrics", "MinTTL", "QueueAccess", "Run", "TokenFloor",
+	"BatchShard", "Divided", "LeaseNear", "Metrics", "MinTTL", "QueueAccess", "ReusesSessions", "Run", "TokenFloor",
 }
 
 // callRead calls a function with a valid argument of each type, and then any function that it returns.
