@@ -132,10 +132,10 @@ class Renewer:
         self.session, self.ttl, self.renewed = idle
         self._renewed[name] = idle.renewed
         self._trial = Trial(self._transport, idle, name)
-        due = min(MAX_RENEWAL_INTERVAL, idle.renewed + self.ttl / RENEWALS_PER_TTL - self._adopted_at)
-        least = self.ttl * TRIAL_DELAY
-        slow = min(4 * self._transport.pacing.latency, 2 * least)  # the grant may be on its way
-        self._start(name, max(earlier(due), least, slow))
+        # The grant renews the session, so in an overload an early renewal would only add to the load.
+        remaining = idle.renewed + self.ttl * SAFE_SHARE - self._adopted_at
+        due = earlier(min(remaining / 3, self.ttl / RENEWALS_PER_TTL))
+        self._start(name, max(due, self.ttl * TRIAL_DELAY))
         return self._trial
 
     async def close(self, rank: Rank, lift: bool = False) -> None:
