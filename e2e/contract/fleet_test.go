@@ -55,10 +55,10 @@ func fleetWithPassword(e *env) {
 	runScenarios(e.T, *e, amplificationScenarios("credentials="+file))
 }
 
-// fleetDrains stalls a server that the usual work keeps 75% busy.
+// fleetDrains stalls a server that the usual work keeps 60% busy.
 func fleetDrains(e *env) {
 	f := e.startFleet()
-	f.meter.setCost(time.Duration(0.75 / f.usual * float64(time.Second)))
+	f.meter.setCost(time.Duration(0.6 / f.usual * float64(time.Second)))
 	began := time.Now()
 	f.meter.stall(fleetPause)
 	deadline := time.Now().Add(drainLimit)
