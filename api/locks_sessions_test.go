@@ -55,7 +55,7 @@ func TestEachRenewalOfARequestHasItsOwnResult(t *testing.T) {
 	w := newWeb(t, start(t, func(c *setup) { c.Leases = stalledRenewals{c.Leases, 0xdead} }))
 	_, session := w.ask(http.MethodPost, "sessions", `{"ttl_ms":600000}`)
 	_, grant := w.ask(http.MethodPost, "locks/acquire", `{"lock_key":"l","client_id":"a","lease_time_ms":600000}`)
-	status, response := w.ask(http.MethodPost, "renewals", fmt.Sprintf(`{"renewals":[
+	status, response := w.ask(http.MethodPost, "sessions/renewals", fmt.Sprintf(`{"renewals":[
 		{"sessionId":%q}, {"lock_key":"l","client_id":"a","fencing_token":"%v"}, {"lock_key":"l","client_id":"b","fencing_token":%[2]v},
 		{"session_id":"7777"}, {"session_id":"dead"}, {"session_id":"7777","lock_key":"l"}]}`, session["session_id"], grant["fencing_token"]))
 	results, _ := response["results"].([]any)

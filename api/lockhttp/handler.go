@@ -66,7 +66,7 @@ func New(conn grpc.ClientConnInterface, failed func(context.Context, http.Header
 		posted("sessions", sessionJSON{}, h.openSession),
 		posted("sessions/renew", sessionJSON{}, h.renewSession),
 		posted("sessions/close", closedJSON{}, h.closeSession),
-		posted("renewals", renewalResultsJSON{}, h.renewMany),
+		posted("sessions/renewals", renewalResultsJSON{}, h.renewMany),
 		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values"}, Response: listJSON{}, serve: h.list},
 		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit"}, Response: expiriesJSON{}, serve: h.expiries},
 		{Method: http.MethodGet, Path: watchPath, query: []string{"from"}, Response: lockjson.Event{}, serve: h.watch},

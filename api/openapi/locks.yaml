@@ -173,7 +173,7 @@ paths:
           description: The session is closed.
           content: {application/json: {schema: {$ref: '#/components/schemas/Closed'}}}
         default: {$ref: '#/components/responses/Failed'}
-  /api/v1/renewals:
+  /api/v1/sessions/renewals:
     post:
       operationId: renewMany
       summary: Renew many sessions or locks.

@@ -151,7 +151,7 @@ class Batch {
 
   #batchCall(): Call {
     return {
-      path: "/api/v1/renewals",
+      path: "/api/v1/sessions/renewals",
       clusterId: this.clusterId,
       body: () => {
         const body = { renewals: [...this.#unfinished.values()] };

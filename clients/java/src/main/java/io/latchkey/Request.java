@@ -20,7 +20,7 @@ record Request(String path, ObjectNode body, Predicate<JsonNode> success, Window
     static final String CANDIDATE = "candidate_value";
 
     private static final String ACQUIRE = "/api/v1/locks/acquire";
-    private static final String RENEWALS = "/api/v1/renewals";
+    private static final String RENEWALS = "/api/v1/sessions/renewals";
     private static final String LOGIN = "/v3/auth/authenticate";
     /** An endpoint that rejects a body of this many bytes is broken, and another one may work. */
     private static final int SMALL_BODY = 1024;
