@@ -63,7 +63,7 @@ func (c *groupedCall) prepare(ctx context.Context) (err error) {
 			c.acquire, command = locks.Prepare(ctx, req)
 		}
 	case *latchkeyv1.ReleaseRequest:
-		command, c.holds = locks.PrepareRelease(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
+		command, c.holds = locks.PrepareRelease(ctx, holdOf(r))
 	case *pb.TxnRequest:
 		c.write.Request = r
 	}
@@ -108,7 +108,11 @@ func (c *groupedCall) resume(ctx context.Context, req any) (_ any, err error) {
 		if c.declined() {
 			return locks.Release(ctx, r)
 		}
-		return &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}, locks.status(ctx, c.write.Err)
+		resp := &latchkeyv1.ReleaseResponse{Holds: int32(c.holds)}
+		if r.GetSessionId() != 0 {
+			resp.Held = new(true)
+		}
+		return resp, locks.status(ctx, c.write.Err)
 	case *latchkeyv1.RenewSessionRequest:
 		if c.declined() {
 			return locks.RenewSession(ctx, r)

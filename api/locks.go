@@ -220,14 +220,16 @@ func (s *locksService) Renew(ctx context.Context, r *latchkeyv1.RenewRequest) (*
 func (s *locksService) Release(ctx context.Context, r *latchkeyv1.ReleaseRequest) (*latchkeyv1.ReleaseResponse, error) {
 	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ReleaseResponse, error) {
 		if r.GetSessionId() != 0 {
-			holds, held, err := s.locks.ReleaseChecked(ctx, lock.Hold{
-				Name: r.GetLockKey(), Client: r.GetClientId(), Request: r.GetRequestId(), Session: r.GetSessionId(), Token: r.GetFencingToken(),
-			})
+			holds, held, err := s.locks.ReleaseChecked(ctx, holdOf(r))
 			return &latchkeyv1.ReleaseResponse{Holds: int32(holds), Held: &held}, err
 		}
 		holds, err := s.locks.Release(ctx, r.GetLockKey(), r.GetClientId(), r.GetFencingToken(), r.GetRequestId())
 		return &latchkeyv1.ReleaseResponse{Holds: int32(holds)}, err
 	})
+}
+
+func holdOf(r *latchkeyv1.ReleaseRequest) lock.Hold {
+	return lock.Hold{Name: r.GetLockKey(), Client: r.GetClientId(), Request: r.GetRequestId(), Session: r.GetSessionId(), Token: r.GetFencingToken()}
 }
 
 // Validate reports whether a fencing token belongs to a current holder.

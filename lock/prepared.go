@@ -51,16 +51,24 @@ func (p *Prepared) Finish(ctx context.Context) ([]*Grant, error) {
 	return p.ticket.run(ctx, []string{p.ticket.name})
 }
 
-// PrepareRelease returns the first command of Release, which no quota applies to. If the command applies, the release is
-// complete and holds are left. If it has no effect or is nil, the caller must call Release.
-func (s *Service) PrepareRelease(ctx context.Context, name, client string, token int64, request string) (c *lockcmd.Command, holds int) {
-	if checkRelease(name, client, token, request) != nil {
+// PrepareRelease returns the first command of Release, or of ReleaseChecked if h has a session. No quota applies to it.
+// If the command applies, the lock was held, the release is complete, and holds are left. If it has no effect or is nil,
+// the caller must make that call.
+func (s *Service) PrepareRelease(ctx context.Context, h Hold) (c *lockcmd.Command, holds int) {
+	if checkRelease(h.Name, h.Client, h.Token, h.Request) != nil || h.Session != 0 && !s.store.ReusesSessions() {
 		return nil, 0
 	}
-	if queue := under(prefixOf([]byte(name))); s.store.Divided(queue.Key, queue.RangeEnd) {
+	if queue := under(prefixOf([]byte(h.Name))); s.store.Divided(queue.Key, queue.RangeEnd) {
 		return nil, 0
 	}
-	c, holds, _ = s.hint(ctx, name, client, token).releaseCommand(client, request)
+	if h.Session == 0 {
+		c, holds, _ = s.hint(ctx, h.Name, h.Client, h.Token).releaseCommand(h.Client, h.Request)
+		return c, holds
+	}
+	c, holds = s.localRelease(ctx, h)
+	if c != nil && c.GetOps()[0].GetDelete() {
+		c.ReceiptLease, c.ReceiptToken = h.Session, h.Token
+	}
 	return c, holds
 }
 

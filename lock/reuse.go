@@ -46,11 +46,9 @@ func (s *Service) ReleaseChecked(ctx context.Context, h Hold) (holds int, held b
 	if !s.store.ReusesSessions() {
 		return 0, false, ErrUpgrading
 	}
-	if hint := s.loadLocal(ctx, sessionKey(h.Name, h.Session)); hint != nil && hint.Token == h.Token && hint.Lease == h.Session {
-		if c, holds, _ := hint.releaseCommand(h.Client, h.Request); c != nil {
-			if done, err := s.releaseWithReceipt(ctx, c, h); done || err != nil {
-				return holds, done, err
-			}
+	if c, holds := s.localRelease(ctx, h); c != nil {
+		if done, err := s.releaseWithReceipt(ctx, c, h); done || err != nil {
+			return holds, done, err
 		}
 	}
 	for {
@@ -72,6 +70,16 @@ func (s *Service) ReleaseChecked(ctx context.Context, h Hold) (holds int, held b
 			return holds, done, err
 		}
 	}
+}
+
+// localRelease returns the command that releases a hold according to the local replica, or nil. It has no effect if that is stale.
+func (s *Service) localRelease(ctx context.Context, h Hold) (c *lockcmd.Command, holds int) {
+	hint := s.loadLocal(ctx, sessionKey(h.Name, h.Session))
+	if hint == nil || hint.Token != h.Token || hint.Lease != h.Session {
+		return nil, 0
+	}
+	c, holds, _ = hint.releaseCommand(h.Client, h.Request)
+	return c, holds
 }
 
 // releaseWithReceipt runs the command of a release, and reports whether it has applied. If the command deletes the entry,

@@ -50,6 +50,7 @@ func (w *twin) call(name string) *latchkeyv1.Call {
 	case 1, 2:
 		return &latchkeyv1.Call{Request: &latchkeyv1.Call_Release{Release: &latchkeyv1.ReleaseRequest{
 			LockKey: name, FencingToken: token, ClientId: g.GetClientId() + []string{"", "", "", "x"}[r.IntN(4)], RequestId: []string{"", "", "r0"}[r.IntN(3)],
+			SessionId: []int64{0, 0, 1, 2}[r.IntN(4)],
 		}}}
 	}
 	a := &latchkeyv1.AcquireRequest{
