@@ -36,6 +36,9 @@ func (g *Grant) run(ctx context.Context, work func(*block) error) (err, interrup
 	defer func() {
 		close(b.exited)
 		_ = g.Release(ctx) // after an error, the lease expires
+		if interrupted == nil && g.wasTaken.Load() {
+			interrupted = ErrTaken
+		}
 	}()
 	err = resultOfWork(g.name, b.call(work))
 	if cause := b.stopped.Load(); cause != nil {

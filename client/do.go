@@ -18,8 +18,8 @@ import (
 // ends with ctx or with the grant, or when the client is closed. A closed client keeps the lock until work returns.
 //
 // Do returns the error of work. If the grant ended before work returned, the error also matches that of Grant.Lost.
-// Otherwise it matches ErrClosed if the client was closed meanwhile. If work has failed to acquire another lock, the
-// error is a *NestedError.
+// Otherwise it matches ErrClosed if the client was closed meanwhile, or ErrTaken if the release has found a force-release.
+// If work has failed to acquire another lock, the error is a *NestedError.
 func (c *Client) Do(ctx context.Context, name string, work func(context.Context, fence.Token) error, opts ...Option) error {
 	g, err := c.Acquire(ctx, name, opts...)
 	if err != nil {

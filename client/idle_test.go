@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
@@ -61,7 +62,7 @@ func TestSessionReuse(t *testing.T) {
 			for _, name := range []string{"b", "y"} {
 				check(t, c.Do(t.Context(), name, func(context.Context, fence.Token) error { return nil }, Permits(1, 2)))
 			}
-			return len(etcd.take("OpenSession", "Acquire", "Txn", "RenewSession", "LeaseRevoke", "CloseSession")) == 4
+			return len(etcd.take("OpenSession", "Acquire", "Release", "Txn", "RenewSession", "LeaseRevoke", "CloseSession")) == 4
 		})
 	})
 
@@ -138,6 +139,31 @@ func TestSessionReuse(t *testing.T) {
 		closed := []clientv3.LeaseID{taken.s.id, leaseFor(t, c, "d", HoldAtLeast(time.Second)), leaseFor(t, c, "e", TTL(time.Hour))}
 		if slices.ContainsFunc(closed, func(id clientv3.LeaseID) bool { return exists(t, etcd, id) }) {
 			t.Errorf("one of the leases %x exists", closed)
+		}
+	})
+
+	t.Run("reports a loss that only the release finds", func(t *testing.T) {
+		c, etcd := connect(t)
+		removals := map[string]func(entry *mvccpb.KeyValue) error{
+			"force-release": func(entry *mvccpb.KeyValue) error {
+				_, err := etcd.Delete(t.Context(), string(entry.Key))
+				return err
+			},
+			"revocation": func(entry *mvccpb.KeyValue) error {
+				_, err := etcd.Revoke(t.Context(), clientv3.LeaseID(entry.Lease))
+				return err
+			},
+		}
+		for name, remove := range removals {
+			// After a stall of the machine, the client closes the session without a check.
+			eventually(t, "ErrTaken after a "+name, func() bool {
+				warm(t, c, "f")
+				return errors.Is(c.Do(t.Context(), "f", func(ctx context.Context, _ fence.Token) error {
+					resp, err := etcd.Get(ctx, "f/", clientv3.WithPrefix())
+					check(t, err)
+					return remove(resp.Kvs[0])
+				}, As("worker")), ErrTaken)
+			})
 		}
 	})
 

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"math"
 	"strings"
 	"time"
@@ -39,7 +40,7 @@ func (sl *slot) removeEntry(ctx context.Context, entry *mvccpb.KeyValue) error {
 // deadline unless that is zero. A prompt removal needs no timer.
 func (c *Client) removeBy(ctx context.Context, key string, created int64, deadline time.Time) error {
 	r := &request{c: c}
-	removed, pause := c.removeOnStream(ctx, r, key, created, deadline)
+	removed, pause := r.removeOnStream(ctx, key, created, deadline)
 	if removed {
 		return nil
 	}
@@ -59,22 +60,29 @@ func (c *Client) removeBy(ctx context.Context, key string, created int64, deadli
 }
 
 // removeOnStream is the first attempt of removeBy. If an overloaded node has refused it, it returns the pause before the next.
-func (c *Client) removeOnStream(ctx context.Context, r *request, key string, created int64, deadline time.Time) (removed bool, pause time.Duration) {
-	if c.wrapped() || ctx.Err() != nil {
-		return false, 0
+func (r *request) removeOnStream(ctx context.Context, key string, created int64, deadline time.Time) (removed bool, pause time.Duration) {
+	entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
+	_, err := r.releaseOnStream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, key, deadline)
+	if hedge.Overloaded(err) {
+		pause = hedge.RetryPause(new(timing.Backoff), err)
+	}
+	return err == nil, pause
+}
+
+var errNoPromptResult = errors.New("no lock stream has returned a prompt result")
+
+// releaseOnStream makes one attempt of a call that deletes a key, and waits for it only as long as a call usually takes.
+func (r *request) releaseOnStream(ctx context.Context, call *latchkeyv1.Call, key string, deadline time.Time) (*latchkeyv1.CallResult, error) {
+	if r.c.wrapped() || ctx.Err() != nil {
+		return nil, errNoPromptResult
 	}
 	patience := time.Duration(math.MaxInt64)
 	if !deadline.IsZero() {
 		patience = time.Until(deadline)
 	}
-	entry := &latchkeyv1.QueueEntry{Key: []byte(key), FencingToken: created}
-	first := r.stream(ctx, &latchkeyv1.Call{Request: &latchkeyv1.Call_Remove{Remove: entry}}, streamUse{key: key})
-	if first == nil || !first.AwaitAbout(ctx, patience) {
-		return false, 0
+	attempt := r.stream(ctx, call, streamUse{key: key})
+	if attempt == nil || !attempt.AwaitAbout(ctx, patience) {
+		return nil, errNoPromptResult
 	}
-	_, err := first.result()
-	if hedge.Overloaded(err) {
-		pause = hedge.RetryPause(new(timing.Backoff), err)
-	}
-	return err == nil, pause
+	return attempt.result()
 }

@@ -72,6 +72,8 @@ func unaryOf(c *latchkeyv1.Call) (method string, request proto.Message) {
 	switch r := c.GetRequest().(type) {
 	case *latchkeyv1.Call_Acquire:
 		return latchkeyv1.Locks_Acquire_FullMethodName, r.Acquire
+	case *latchkeyv1.Call_Release:
+		return latchkeyv1.Locks_Release_FullMethodName, r.Release
 	case *latchkeyv1.Call_RenewSession:
 		return latchkeyv1.Locks_RenewSession_FullMethodName, r.RenewSession
 	case *latchkeyv1.Call_Remove:

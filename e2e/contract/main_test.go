@@ -63,7 +63,7 @@ func (l language) applicable(all []scenario) []scenario {
 var languages = []language{
 	{
 		name: "go", grpc: true, env: []string{goWorkerEnv + "=1"}, command: goCommand, cycleCalls: 2,
-		blockCalls: []string{"acquire", "remove"},
+		blockCalls: []string{"acquire", "release"},
 		extra:      []scenario{{"many_waiters", manyGoWaiters}, {"watch_frozen", goWatchLeavesFrozenNode}},
 	},
 	{

@@ -17,6 +17,7 @@ func reuseScenarios() []scenario {
 		{"reused_session_duplicates", duplicatesOnReusedSession},
 		{"reused_session_late_copies", lateCopiesOnReusedSession},
 		{"reused_session_stray", strayOnReusedSession},
+		{"reused_session_force_release", forceReleaseOnReusedSession},
 	}
 }
 
@@ -124,4 +125,21 @@ func strayOnReusedSession(e *env) {
 		w.cycle("-other")
 		return len(e.queue()) == 0
 	})
+}
+
+// forceReleaseOnReusedSession ends a block right after a force-release, so that only its release can notice the loss.
+func forceReleaseOnReusedSession(e *env) {
+	// After a stall of the machine, a client may close its session without a check.
+	const tries = 3
+	e.connect(3)
+	w := e.reuser(longTTL)
+	for range tries {
+		w.cycle("")
+		e.forceRelease(w.enter(""))
+		w.send("release")
+		if w.next().kind == "error" {
+			return
+		}
+	}
+	e.Fatalf("none of %d blocks reported its force-release", tries)
 }
