@@ -126,13 +126,20 @@ def test_holder_and_waiter_stay_in_their_cluster(server, client, proxy, name, fa
     with contextlib.closing(Server()) as other, contextlib.closing(Proxy(server.address)) as stray:
         own = latchkey.Client([stray.address, proxy.address])
         grant, blocker = own.acquire(name, ttl=600), client.acquire(name + "-busy")
+        transport, cluster = own._core.transport, grant._session._renewer.session.cluster
+
+        def has_met_the_other_cluster():
+            if transport.clusters.trusts(cluster):
+                transport.calls.preferred = 0  # a broken connection alone can move the client
+                return False
+            return transport.calls.preferred == 1
 
         async def wait():
             waiter = asyncio.create_task(own.lock(name + "-busy", ttl=600)(asyncio.sleep)(0))
             await asyncio.to_thread(server.await_waiters, name + "-busy", 1)
             stray.target = other.address
             stray.shut(*stray.sockets)
-            await asyncio.to_thread(eventually, lambda: own._core.transport.calls.preferred == 1)
+            await asyncio.to_thread(eventually, has_met_the_other_cluster)
             await_renewals(grant._session)
             blocker.release()
             await asyncio.wait_for(waiter, PATIENCE)
