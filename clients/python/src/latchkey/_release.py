@@ -34,7 +34,8 @@ class Releases:
         """Report whether the locks are still held. With `release`, ask by releasing the only one."""
         began, session = clock(), renewer.session
         assert session is not None
-        timeout = self._transport.timeout / 2  # the close must get its turn
+        # The close must get its turn. A release that is only slow makes it unnecessary, and so gets longer.
+        timeout = self._transport.timeout * (0.9 if release else 0.5)
         try:
             with Timeout(self._transport.engine.timers, timeout):
                 if release:
