@@ -1,6 +1,7 @@
 """The retry policy against modelled nodes, in virtual time."""
 
 import asyncio
+import collections
 import contextlib
 import functools
 import math
@@ -295,3 +296,28 @@ async def test_refused_waiter_returns_before_its_position_expires(model):
     await Waiting(transport, {}, 60).response()
     assert 2 < model.now() < 4
     assert model.sent == [0, 1, 1]
+
+
+@pytest.mark.parametrize("model", [0], indirect=True)
+@virtual
+async def test_waiters_far_back_refresh_rarely(model, monkeypatch):
+    monkeypatch.setattr("latchkey._crowds.FRONT", 2)
+    attempts = collections.Counter()
+
+    async def post(endpoint, path, body, token, use, cluster):
+        attempts[body["request_id"]] += 1
+        await asyncio.sleep(NEVER)
+
+    transport, waiters = model.transport(post), []
+    for i in range(4):
+        request = {"lock_key": "a", "request_id": i}
+        waiters.append(model.engine.spawn(Waiting(transport, request, 600).response()))
+        await asyncio.sleep(FAST)
+    await asyncio.sleep(20)
+    assert min(attempts[0], attempts[1]) >= 3
+    assert attempts[2] == attempts[3] == 1
+    waiters[0].cancel()
+    await asyncio.sleep(11)
+    assert attempts[2] > attempts[3] == 1
+    await asyncio.sleep(15)
+    assert attempts[3] == 2

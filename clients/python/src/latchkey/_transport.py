@@ -14,6 +14,7 @@ from ._calls import MAX_CALLS, Calls, Rank
 from ._clusters import Clusters, Source
 from ._connections import Connection, Connections, Use
 from ._credentials import Callback, Credentials, Login
+from ._crowds import Crowds
 from ._endpoint import Endpoint
 from ._engine import Engine
 from ._errors import Error, PermissionDenied, Unavailable
@@ -80,6 +81,7 @@ class Transport:
         # They are called when an endpoint or a connection has turned out to be unresponsive.
         self.on_failover: set[Callable[[], None]] = set()
         self.visits = asyncio.Semaphore(MAX_CALLS // 2)  # for the waiters that borrow a connection
+        self.crowds = Crowds()
         endpoints = spread(settings.endpoints)
         self._pools = [Connections(engine, one, settings.tls, self.timeout) for one in endpoints]
         self.endpoints = len(self._pools)

@@ -9,6 +9,7 @@ enough descriptors.
 import asyncio
 import contextlib
 import math
+from collections.abc import Callable
 from typing import ClassVar
 
 from ._attempts import Attempt, Attempts, Refused, Sent
@@ -23,6 +24,8 @@ from ._transport import Transport
 REFRESH_INTERVAL = 10.0
 # The first refresh comes sooner, because the first attempt may not have arrived.
 FIRST_REFRESH = 2.0
+# A waiter that is far back in its queue keeps an attempt for at least so long, unless that fails.
+FAR_BACK_REFRESH = 35.0
 # Seconds after which the first attempt gets a task that refreshes it. A free lock is granted sooner.
 PROMPT = 0.1
 # The least seconds between two early refreshes: at first, and at most. A slow server needs time to respond.
@@ -93,6 +96,11 @@ class Waiting:
         return min(FIRST_REFRESH + 4 * self._transport.pacing.latency, REFRESH_INTERVAL)
 
     async def _refresh(self) -> None:
+        lock = self._request.get("lock_key") or tuple(self._request.get("keys", ()))
+        with self._transport.crowds.joining(lock) as is_far_back:
+            await self._keep_refreshing(is_far_back)
+
+    async def _keep_refreshing(self, is_far_back: Callable[[], bool]) -> None:
         interval = first = self._first_refresh()
         while True:
             early = await self._await_refresh(interval)
@@ -100,6 +108,10 @@ class Waiting:
                 # The server may have become slow. If the path is bad, a stalled call's probe finds out.
                 longer = self._first_refresh() + (FIRST_REFRESH if self._transport.calls.stalled else 0)
                 early = longer > interval and await self._await_refresh(longer)
+            while not early and self._attempts.running and is_far_back():
+                if (age := clock() - self._started) >= FAR_BACK_REFRESH:
+                    break
+                early = await self._await_refresh(age + REFRESH_INTERVAL)
             await asyncio.sleep(self._retry_at - clock())
             interval, running = REFRESH_INTERVAL, len(self._attempts.running)
             self._attempts.keep_newest(1 if self._descriptors.may_block() else 0)

@@ -19,6 +19,8 @@ const PROBE_CONNECTION_AGE = 15_000;
 /** A waiter replaces its request before a proxy's idle timeout of 15 s, and sooner if it may not have arrived. */
 export const REFRESH_INTERVAL = 10_000;
 export const FIRST_REFRESH = 2000;
+/** A waiter that is far back in its queue keeps a request for at least this long, unless that fails. */
+const FAR_BACK_REFRESH = 35_000;
 /** After a failover, waiters reconnect within this time. */
 const RECONNECT_SPREAD = 1000;
 
@@ -34,6 +36,8 @@ export interface Call extends Request {
   blocksUntil?: number | undefined;
   /** Replaces a blocking request periodically, before its time is over. */
   refreshes?: boolean;
+  /** Reports whether so many waiters precede this one that its grant is not imminent. */
+  isFarBack?: () => boolean;
 }
 
 interface Attempt {
@@ -115,9 +119,7 @@ class Attempts {
       (error: unknown) => this.#fail(attempt, error),
     );
     if (blocking) {
-      const untilOverdue = (this.call.blocksUntil ?? 0) - now() + patience;
-      const untilRefresh = this.call.refreshes ? earlier(Math.min(refreshAfter, REFRESH_INTERVAL)) : Infinity;
-      this.#schedule(Math.min(untilRefresh, untilOverdue), () => this.#refresh());
+      this.#refreshAfter(Math.min(refreshAfter, REFRESH_INTERVAL));
     } else {
       this.#probeAfter(later(Math.min(patience * 2 ** this.#probes, MAX_PATIENCE)), now() + this.#pace());
     }
@@ -129,11 +131,20 @@ class Attempts {
     this.#send(preferred === this.#preferred ? this.cluster.after(this.#last.endpoint) : preferred);
   }
 
+  #refreshAfter(interval: number): void {
+    const untilOverdue = (this.call.blocksUntil ?? 0) - now() + this.cluster.patience;
+    this.#schedule(Math.min(this.call.refreshes ? earlier(interval) : Infinity, untilOverdue), () => this.#refresh());
+  }
+
   /** Keeps the previous request open, because the new one may reach a frozen node. */
   #refresh(): void {
     if (this.#blocking && this.call.isInitial?.()) {
       // The cluster may only be slow. Another call is finding that out.
       this.#schedule(this.cluster.patience, () => this.#refresh());
+      return;
+    }
+    if (this.#blocking && now() < this.#last.at + FAR_BACK_REFRESH && this.call.isFarBack?.()) {
+      this.#refreshAfter(REFRESH_INTERVAL);
       return;
     }
     this.#keepNewest(1);

@@ -34,10 +34,12 @@ export function lockClaim(wanted: WantedLock): Claim {
       accepts: (body) => isVerdict(body, session),
       blocksUntil: deadline > now() ? deadline : undefined,
       refreshes: true,
+      isFarBack: () => transport.crowds.isFarBack(name, call),
       isInitial,
     };
     const limit = transport.limit(`acquire ${label}`, signal, Math.max(deadline, now()) + transport.timeout);
-    const response = await outcome(transport, call, limit);
+    transport.crowds.join(name, call);
+    const response = await outcome(transport, call, limit).finally(() => transport.crowds.leave(name, call));
     const { body } = response;
     if (!body.acquired) throw notAcquired(body);
     const entry = { lock_key: name, client_id: clientId, fencing_token: String(body.fencing_token) };

@@ -2,12 +2,14 @@ import { UnavailableError } from "../errors.js";
 import type { Aborter } from "./aborter.js";
 import { retry, type Call } from "./call.js";
 import type { Cluster, Response } from "./cluster.js";
+import { Crowds } from "./crowds.js";
 import { Gate } from "./gate.js";
 import { now, type Limit } from "./time.js";
 
 /** Sends a client's calls. Each kind has its own gate, so that a burst of one kind cannot starve another. */
 export class Transport {
   readonly gates: Record<"newCalls" | "holders" | "waiters" | "releases", Gate>;
+  readonly crowds = new Crowds();
 
   /** @param timeout The milliseconds for which a request is retried by default. */
   constructor(

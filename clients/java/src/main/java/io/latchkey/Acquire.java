@@ -100,7 +100,7 @@ final class Acquire {
         LongFunction<Request> blocking = most ->
                 session.own(Request.acquire(body, Math.min(Math.min(deadline - Clock.now(), most), MAX_BLOCK)));
         // If the wait has ended without a response, a try-lock of the same request learns the outcome.
-        return new Wait(transport, blocking, session.ended, deadline, order.candidate() != null).run()
+        return new Wait(transport, order.names(), blocking, session.ended, deadline, order.candidate() != null).run()
                 .thenCompose(response -> response != null ? CompletableFuture.completedFuture(response)
                         : tryOnce(body, false).thenApply(Response::asRetried));
     }

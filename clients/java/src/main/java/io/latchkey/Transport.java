@@ -32,6 +32,7 @@ class Transport {
     final Window calls = new Window(this);
     final Window renewals = new Window(this);
     final Renewals batches = new Renewals(this);
+    final Crowds crowds = new Crowds();
     final Clusters clusters;
     /** The one abandoned renewal that may still finish. */
     Future<?> draining = CompletableFuture.completedFuture(null);

@@ -1,5 +1,6 @@
 package io.latchkey;
 
+import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.LongFunction;
 
@@ -17,6 +18,7 @@ final class Wait extends Attempts {
     /** A queued waiter must return within the five seconds for which a server keeps its position. */
     private static final long MAX_QUEUED_PAUSE = 3 * Clock.SECOND;
 
+    private final List<String> names;
     /** Returns a request that blocks for at most the given time. */
     private final LongFunction<Request> request;
     private final boolean polls;
@@ -32,8 +34,10 @@ final class Wait extends Attempts {
     /** Whether the newest attempt is a poll that has timed out at the server. */
     private boolean polled;
 
-    Wait(Transport transport, LongFunction<Request> request, Signal abort, long deadline, boolean polls) {
+    Wait(Transport transport, List<String> names, LongFunction<Request> request, Signal abort, long deadline,
+            boolean polls) {
         super(transport, abort);
+        this.names = names;
         this.request = request;
         this.deadline = deadline;
         this.polls = polls;
@@ -44,6 +48,7 @@ final class Wait extends Attempts {
         long end = deadline + transport.pacing.patience(now);
         if (newest == null) {
             transport.failover.waiters.add(this);
+            transport.crowds.join(names, this);
             send(transport.failover.preferred(), true, true);
         } else if (polls && done != null && done.response != null && done.response.notAcquired()) {
             if (done == newest) {
@@ -58,6 +63,8 @@ final class Wait extends Attempts {
             queued |= !refused;
             backOff(done, now);
             retryAt = Math.min(retryAt, queued ? now + Pacing.earlier(MAX_QUEUED_PAUSE) : NEVER);
+        } else if (done == null && now >= replaceAt() && mayKeepAttempt(now)) {
+            refreshAt = now + Pacing.earlier(refresh);
         } else if (done == null && now >= replaceAt()) {
             if (retryAt == NEVER && !polled && now < newest.started + 3 * refresh && transport.congested()) {
                 // Replacements that queue for a handshake would displace the attempts that have reached the server.
@@ -73,6 +80,7 @@ final class Wait extends Attempts {
     @Override
     void cleanUp() {
         transport.failover.waiters.remove(this);
+        transport.crowds.leave(names, this);
     }
 
     /** Brings the next attempt forward, because the client has found a bad path. */
@@ -82,6 +90,12 @@ final class Wait extends Attempts {
             refreshAt = Math.min(refreshAt, newest.started + Pacing.later(spacing));
             wake();
         }
+    }
+
+    /** A waiter that is far back in its queue has time to find a dead connection. */
+    private boolean mayKeepAttempt(long now) {
+        return retryAt == NEVER && !moved && !polls && now < newest.started + 7 * refresh / 2
+                && transport.crowds.isFarBack(names, this);
     }
 
     private void replace() {

@@ -155,6 +155,21 @@ class PolicyTest {
     }
 
     @Test
+    void waiterFarBackRefreshesRarely() {
+        for (int i = 0; i < Crowds.FRONT; i++) {
+            sim.waiter(target -> NEVER);
+        }
+        List<Double> attempts = new ArrayList<>();
+        sim.waiter(target -> {
+            attempts.add(sim.seconds());
+            return NEVER;
+        });
+        sim.sleep(50);
+        assertEquals(2, attempts.size());
+        assertBetween(35, 45, attempts.get(1));
+    }
+
+    @Test
     void renewalsSurviveAnOutage() {
         for (int locks : List.of(1, 200)) {
             for (double ttl : List.of(1, 5, 30, 120)) {

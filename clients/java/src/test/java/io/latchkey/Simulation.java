@@ -58,7 +58,7 @@ final class Simulation extends Transport {
 
     CompletableFuture<Double> waiter(IntToDoubleFunction model) {
         Request request = request(model, Window.Rank.STEP);
-        return timed(new Wait(this, most -> request, closed, time + nanos(60), false).run());
+        return timed(new Wait(this, List.of("lock"), most -> request, closed, time + nanos(60), false).run());
     }
 
     double await(CompletableFuture<Double> result) {
