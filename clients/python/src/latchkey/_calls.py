@@ -23,6 +23,8 @@ URGENT = 1 / 16
 SILENCE = 10.0
 # The least seconds by which the old path must trail a probe. After a pause, all paths respond together.
 GRACE = 0.1
+# The least seconds between a renewal's probes. With less, a fleet turns a short stall into a lasting overload.
+RENEWAL_PROBE_DELAY = 3.0
 # The overdue calls that are repeated if a balancer hides the bad path.
 HIDDEN_REPEATS = 4
 RESPONSES_PER_PROBE = 10
@@ -56,6 +58,10 @@ class Call:
 
     def pace(self, now: float) -> float:
         return self.lease.pace(now - self.began) if self.lease else math.inf
+
+    def patience(self, usual: float) -> float:
+        """Return the time after which the last attempt is overdue."""
+        return max(usual, RENEWAL_PROBE_DELAY) if self.lease and self.count > 1 else usual
 
 
 class Calls:
@@ -197,15 +203,16 @@ class Calls:
 
     def _overdue(self) -> list[Call]:
         """Return the best probe first. A call with many attempts probably needs an unavailable shard."""
-        cutoff = self._now() - self.pacing.patience
-        overdue = (call for call in self._unanswered() if call.last.at <= cutoff)
+        now, patience = self._now(), self.pacing.patience
+        overdue = (call for call in self._unanswered() if call.last.at + call.patience(patience) <= now)
         return sorted(overdue, key=lambda call: (call.count, -call.last.at))
 
     def _schedule_probe(self) -> None:
         due = math.inf
         if self._active:
             patience = self.pacing.patience
-            due = min([call.last.at + patience * call.jitter for call in self._unanswered()], default=due)
+            times = [call.last.at + call.patience(patience) * call.jitter for call in self._unanswered()]
+            due = min(times, default=due)
         self._alarm.set(max(due, self.pacing.probe_at))
 
     def _probe_on_schedule(self) -> None:

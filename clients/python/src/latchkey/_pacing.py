@@ -11,8 +11,7 @@ MIN_PATIENCE = 0.75
 MAX_PATIENCE = 8.0
 # The least patience and probe interval while a balancer may keep choosing a bad node.
 WARY_PATIENCE = 0.25
-# With less time between its first two probes, a fleet turns a short stall into a lasting overload.
-PROBE_INTERVAL = 5.0
+PROBE_INTERVAL = 2.0
 # For so long a client remembers a latency, a probe or a move.
 MEMORY = 15.0
 RETRY_PAUSE = 0.1

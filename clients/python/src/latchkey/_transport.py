@@ -110,7 +110,7 @@ class Transport:
         self.events.close()
 
     async def call(
-        self, path: str, body: Json, rank: Rank = Rank.STEP, cluster: str | None = None
+        self, path: str, body: Json, rank: Rank = Rank.STEP, cluster: str | None = None, how: Use = Use.ANY
     ) -> Response:
         """Return the first definite response of any endpoint, or raise Unavailable after the timeout.
 
@@ -119,7 +119,7 @@ class Transport:
 
         async def send(endpoint: int, use: Use) -> Response:
             try:
-                return await self.attempt(endpoint, path, body, use, cluster)
+                return await self.attempt(endpoint, path, body, use | how, cluster)
             except StaleLogin as error:
                 if rank is Rank.INITIAL:
                     raise error.denial from None

@@ -10,11 +10,12 @@ import contextlib
 import math
 
 from ._calls import Rank
+from ._connections import Use
 from ._engine import Deferred
 from ._errors import Error
 from ._idle import IdleSession
 from ._lifetime import SAFE_SHARE, clock
-from ._pacing import later
+from ._pacing import MAX_PATIENCE, later
 from ._responses import VALIDATE
 from ._timers import Timeout
 from ._transport import Transport
@@ -72,6 +73,12 @@ class Trial:
     async def _read(self) -> None:
         # It names no cluster, so that the client follows a restored one.
         request = {"lock_key": self._name, "fencing_token": 2}  # the token 1 would list all holders
-        response = await self._transport.call(VALIDATE, request, Rank.INITIAL)
+        began = clock()
+        try:
+            response = await self._transport.call(VALIDATE, request, Rank.INITIAL, how=Use.DRAIN)
+        except asyncio.CancelledError:
+            if self.passed:  # the acquire was as slow as this read, and the release will be too
+                self._transport.pacing.observe(clock() - began, MAX_PATIENCE)
+            raise
         if response.cluster not in (None, self._idle.session.cluster):
             self.fail(SessionEnded(may_exist=False))

@@ -14,6 +14,8 @@ const MAX_RETRY_AFTER = 2500;
 const MAX_OPEN_ATTEMPTS = 4;
 /** It is small, because each early repeat of a renewal adds to an overload. */
 const PACE_JITTER = 0.05;
+/** The least time between a renewal's probes. With less, a fleet turns a short stall into a lasting overload. */
+const RENEWAL_PROBE_DELAY = 3000;
 /** A probe dials if the connections to its endpoint have been idle for this long. */
 const PROBE_CONNECTION_AGE = 15_000;
 /** A waiter replaces its request before a proxy's idle timeout of 15 s, and sooner if it may not have arrived. */
@@ -121,7 +123,9 @@ class Attempts {
     if (blocking) {
       this.#refreshAfter(Math.min(refreshAfter, REFRESH_INTERVAL));
     } else {
-      this.#probeAfter(later(Math.min(patience * 2 ** this.#probes, MAX_PATIENCE)), now() + this.#pace());
+      const least = this.call.leaseEnd && this.#probes > 0 ? RENEWAL_PROBE_DELAY : 0;
+      const delay = Math.max(least, Math.min(patience * 2 ** this.#probes, MAX_PATIENCE));
+      this.#probeAfter(later(delay), now() + this.#pace());
     }
     return attempt;
   }

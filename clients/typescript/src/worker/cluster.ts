@@ -9,8 +9,7 @@ import { Trust, type Origin } from "./trust.js";
 
 const MIN_PATIENCE = 750;
 export const MAX_PATIENCE = 8000;
-/** With a shorter time between a client's probes, those of a fleet can turn a stall of a few seconds into a lasting overload. */
-const PROBE_INTERVAL = 5000;
+const PROBE_INTERVAL = 2000;
 
 /** An idempotent request. */
 export interface Request {
