@@ -43,7 +43,7 @@ def renew(endpoints, sessions, **options):
 def test_batches_are_bounded(endpoint, sessions, patient, monkeypatch, limit, value):
     monkeypatch.setattr(_renewals, limit, value)
     assert renew(endpoint.address, ["1", *sessions[1:]]) == [403] + [200] * 4
-    assert sorted(endpoint.paths) == [RENEWALS, RENEWALS, RENEW_SESSION]
+    assert sorted(endpoint.paths) == [RENEW_SESSION, RENEWALS, RENEWALS]
 
 
 def test_failed_renewals_are_retried_together(server, endpoint, sessions, patient):

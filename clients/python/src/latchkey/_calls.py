@@ -23,7 +23,7 @@ URGENT = 1 / 16
 SILENCE = 10.0
 # The least seconds by which the old path must trail a probe. After a pause, all paths respond together.
 GRACE = 0.1
-# The least seconds between a renewal's probes. With less, a fleet turns a short stall into a lasting overload.
+# The least seconds between a renewal's probes. With less, a fleet turns a stall into a lasting overload.
 RENEWAL_PROBE_DELAY = 3.0
 # The overdue calls that are repeated if a balancer hides the bad path.
 HIDDEN_REPEATS = 4
