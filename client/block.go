@@ -119,12 +119,8 @@ func (b *block) runsIn(stack []byte) bool {
 // joined returns a context that ends with the grant or with ctx, and has the values and deadline of ctx. The caller must cancel it.
 func (g *Grant) joined(ctx context.Context) joinedContext {
 	// It derives from the grant, so that Err reports an expiry immediately after a pause of the process.
-	both, cancel := context.WithCancelCause(g.context().Context)
-	if ctx.Err() != nil {
-		cancel(context.Cause(ctx))
-	}
-	stop := context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })
-	return joinedContext{held{both, func(cause error) { cancel(cause); stop() }, g.s.life}, ctx}
+	both, cancel := boundedWithCause(g.context().Context, ctx)
+	return joinedContext{held{both, cancel, g.s.life}, ctx}
 }
 
 type joinedContext struct {

@@ -122,10 +122,16 @@ func (s *Session) within(ctx context.Context) (context.Context, context.CancelFu
 
 // bounded returns a child of ctx that also ends with limit, and then has its cause.
 func bounded(ctx, limit context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := boundedWithCause(ctx, limit)
+	return ctx, func() { cancel(nil) }
+}
+
+// boundedWithCause is like bounded, but its cancel function takes a cause.
+func boundedWithCause(ctx, limit context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(limit, func() { cancel(context.Cause(limit)) })
 	if limit.Err() != nil {
 		cancel(context.Cause(limit))
 	}
-	return ctx, func() { stop(); cancel(nil) }
+	return ctx, func(cause error) { stop(); cancel(cause) }
 }
