@@ -11,7 +11,6 @@ from ._lifetime import clock
 from ._pacing import MAX_RETRY_PAUSE, earlier
 from ._renewer import Renewer
 from ._responses import RELEASE, VALIDATE
-from ._timers import Timeout
 from ._transport import Transport
 
 MAX_LIFTS = 10_000
@@ -32,17 +31,13 @@ class Releases:
 
     async def ask_held(self, renewer: Renewer, release: bool) -> bool:
         """Report whether the locks are still held. With `release`, ask by releasing the only one."""
-        began, session = clock(), renewer.session
+        session = renewer.session
         assert session is not None
-        # The close must get its turn. A release that is only slow makes it unnecessary, and so gets longer.
-        timeout = self._transport.timeout * (0.9 if release else 0.5)
-        try:
-            with Timeout(self._transport.engine.timers, timeout):
-                if release:
-                    return await self._release(renewer, session)
-                return await _holds_all(self._transport, session.cluster, renewer.tokens)
-        except TimeoutError:
-            raise self._transport.unavailable(timeout, began) from None
+        # Leave time to close the session. A release gets more, because its success makes that unnecessary.
+        with self._transport.time_limit(self._transport.timeout * (0.9 if release else 0.5)):
+            if release:
+                return await self._release(renewer, session)
+            return await _holds_all(self._transport, session.cluster, renewer.tokens)
 
     async def _release(self, renewer: Renewer, session: SessionId) -> bool:
         claim = renewer.claim

@@ -36,7 +36,7 @@ from ._registry import Registry
 from ._release import Releases
 from ._renewer import RENEWALS_PER_TTL, Renewer
 from ._tether import Tether
-from ._timers import Alarm, Timeout
+from ._timers import Alarm
 from ._transport import Transport
 
 # Bounds how late a skipped `__exit__` is noticed, or an expiry in a system suspend, which timers ignore.
@@ -352,14 +352,11 @@ class Session:
         if self._overdue() and self.loop_notified is not None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.loop_notified.wait_async(), NOTICE_TIMEOUT)
-        timeout, began, released = self._transport.timeout, clock(), False
+        released = False
         try:
-            try:
-                with Timeout(self.engine.timers, timeout):
-                    released = await self._end_hold()
-                    await self._renewer.close(Rank.RELEASE, lift)
-            except TimeoutError:
-                raise self._transport.unavailable(timeout, began) from None
+            with self._transport.time_limit(self._transport.timeout):
+                released = await self._end_hold()
+                await self._renewer.close(Rank.RELEASE, lift)
         except Exception as error:
             if released or lift:  # the lock is free, or the lift logs its own failure
                 self.revoked.succeed(None)

@@ -5,7 +5,7 @@ import contextlib
 import json
 import math
 import random
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -125,12 +125,8 @@ class Transport:
                     raise error.denial from None
                 raise
 
-        began = clock()
-        try:
-            with Timeout(self.engine.timers, self.timeout):
-                return await self.calls.run(send, rank, None, self.timeout)
-        except TimeoutError:
-            raise self.unavailable(self.timeout, began) from None
+        with self.time_limit(self.timeout):
+            return await self.calls.run(send, rank, None, self.timeout)
 
     async def fetch(self, path: str, body: Json, rank: Rank = Rank.STEP, cluster: str | None = None) -> Json:
         """Like call, but return the body of a successful response and raise RequestError for any other."""
@@ -139,12 +135,18 @@ class Transport:
     async def await_turn(self) -> None:
         """Wait like an initial request, so that a burst of acquires on idle sessions yields to releases."""
         if self.calls.congested:
-            began = clock()
-            try:
-                with Timeout(self.engine.timers, self.timeout):
-                    await self.calls.await_turn()
-            except TimeoutError:
-                raise self.unavailable(self.timeout, began) from None
+            with self.time_limit(self.timeout):
+                await self.calls.await_turn()
+
+    @contextlib.contextmanager
+    def time_limit(self, seconds: float) -> Iterator[None]:
+        """End the context with Unavailable after so many seconds."""
+        began = clock()
+        try:
+            with Timeout(self.engine.timers, seconds):
+                yield
+        except TimeoutError:
+            raise self.unavailable(seconds, began) from None
 
     def _renewal_failed(self, error: Transient) -> None:
         self.report_renewal(Unavailable(str(error))._with_code(error.code))
