@@ -14,7 +14,7 @@ const MAX_RETRY_AFTER = 2500;
 const MAX_OPEN_ATTEMPTS = 4;
 /** It is small, because each early repeat of a renewal adds to an overload. */
 const PACE_JITTER = 0.05;
-/** The least time between a renewal's probes. With less, a fleet turns a short stall into a lasting overload. */
+/** The least time between the probes of a renewal or release. With less, a fleet turns a stall into a lasting overload. */
 const RENEWAL_PROBE_DELAY = 3000;
 /** A probe dials if the connections to its endpoint have been idle for this long. */
 const PROBE_CONNECTION_AGE = 15_000;

@@ -129,7 +129,7 @@ export class Connections {
     if (!this.#sweep) this.#sweep = Alarm.after(IDLE_TIMEOUT, () => this.#closeExpired());
   }
 
-  /** Is `put`, but lets an abandoned request finish. A new connection for each slow request would add to an overload. */
+  /** Like `put`, but lets an abandoned request finish. A new connection for each slow request would add to an overload. */
   putWhenAnswered(connection: Connection): void {
     let timeout: Alarm | undefined;
     const done = () => {

@@ -129,7 +129,7 @@ class Batch {
     const { transport } = this;
     const items = [...this.#unfinished];
     const [first] = items;
-    const call = first && items.length === 1 ? this.#singleCall(...first) : this.#batchCall();
+    const call = first && items.length === 1 ? singleRenewal(...first) : this.#batchCall();
     const gate = items.some(([lease]) => lease.entry) ? transport.gates.holders : transport.gates.waiters;
     try {
       const { sent } = await transport.call(call, transport.limit("renew", this.#stop, Infinity), gate);
@@ -137,16 +137,6 @@ class Batch {
     } catch (error) {
       for (const lease of this.#unfinished.keys()) this.#fail(lease, error);
     }
-  }
-
-  #singleCall(lease: Renewable, item: Item): Call {
-    return {
-      path: "session_id" in item ? "/api/v1/sessions/renew" : "/api/v1/locks/renew",
-      clusterId: this.clusterId,
-      body: () => item,
-      accepts: (body) => confirms(body, lease, item),
-      leaseEnd: () => lease.end,
-    };
   }
 
   #batchCall(): Call {
@@ -194,6 +184,17 @@ class Batch {
     this.#unfinished.delete(lease);
     lease.onRejected(error);
   }
+}
+
+/** Returns the call that renews one lease. If the item is a queue entry, the call also checks that. */
+export function singleRenewal(lease: Renewable, item: Item): Call {
+  return {
+    path: "session_id" in item ? "/api/v1/sessions/renew" : "/api/v1/locks/renew",
+    clusterId: lease.session.clusterId,
+    body: () => item,
+    accepts: (body) => confirms(body, lease, item),
+    leaseEnd: () => lease.end,
+  };
 }
 
 function confirms(body: Json, { session }: Renewable, item: Item): boolean {

@@ -6,6 +6,7 @@ import type { Acquired, Claim, Wait } from "./claim.js";
 import { Lease } from "./lease.js";
 import { post, postGrant } from "./parent.js";
 import { DISTRUSTED, Probation } from "./probation.js";
+import { singleRenewal } from "./renewals.js";
 import { hasCode, isGone } from "./responses.js";
 import type { Services } from "./services.js";
 import type { Session } from "./sessions.js";
@@ -193,15 +194,8 @@ export class Tenure {
 
   /** Checks the entry of a session without `sole_lock`. It throws if the entry is gone. */
   async #renew({ entry }: Acquired): Promise<true> {
-    const { transport, session } = this.#wait;
-    const call: Call = {
-      path: "/api/v1/locks/renew",
-      clusterId: session.clusterId,
-      body: () => entry,
-      accepts: (body) => body.session_id === session.id && Number(body.lease_time_ms) > 0,
-      leaseEnd: () => this.#lease.end,
-    };
-    await transport.call(call, this.#finalLimit(transport.timeout), transport.gates.holders);
+    const { transport } = this.#wait;
+    await transport.call(singleRenewal(this.#lease, entry), this.#finalLimit(transport.timeout), transport.gates.holders);
     return true;
   }
 
