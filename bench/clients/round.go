@@ -30,7 +30,7 @@ func (o options) measureRound(ctx context.Context, round int, rows []*row) (err 
 			err = errors.Join(err, c.Close())
 		}
 	}()
-	measure := func(l load, t trial) (_ sample, err error) {
+	measure := func(r *row, t trial) (sample, error) {
 		if clusters[t.shards] == nil {
 			c, err := o.start(ctx, t.shards)
 			if err != nil {
@@ -38,22 +38,19 @@ func (o options) measureRound(ctx context.Context, round int, rows []*row) (err 
 			}
 			clusters[t.shards] = c
 		}
-		var endpoints []string
-		for _, n := range clusters[t.shards].Nodes {
-			endpoints = append(endpoints, n.Client)
-		}
-		s, err := l(ctx, slices.Concat(endpoints[round%nodes:], endpoints[:round%nodes]), t.work, t.callers)
+		endpoints := clusters[t.shards].Endpoints()
+		s, err := r.load(ctx, slices.Concat(endpoints[round%nodes:], endpoints[:round%nodes]), t.work, t.callers)
 		if err != nil {
-			return s, fmt.Errorf("measure %+v: %w", t, err)
+			return s, fmt.Errorf("measure %s with %+v: %w", r.title, t, err)
 		}
 		return s, nil
 	}
 	for _, r := range rows {
-		reference, err := measure(r.load, r.reference)
+		reference, err := measure(r, r.reference)
 		if err != nil {
 			return err
 		}
-		measured, err := measure(r.load, r.trial)
+		measured, err := measure(r, r.trial)
 		if err != nil {
 			return err
 		}

@@ -27,7 +27,6 @@ type load func(ctx context.Context, endpoints []string, work string, callers int
 
 // trial is a load on one kind of cluster.
 type trial struct {
-	client  string
 	work    string
 	callers int
 	// shards is 0 for etcd.
@@ -46,33 +45,33 @@ type row struct {
 func (o options) rows() (rows []*row) {
 	add := func(title string, l load, t, reference trial, callers ...int) {
 		for _, n := range callers {
-			t.callers, reference.client, reference.callers = n, t.client, n
+			t.callers, reference.callers = n, n
 			rows = append(rows, &row{title: title, load: l, trial: t, reference: reference})
 		}
 	}
 	self, _ := os.Executable() // an empty path fails the first trial
 	goLoad, rival := o.program("", self, "load"), trial{work: "rival"}
-	add("Go `Do`", goLoad, trial{client: "go", work: "lock", shards: 1}, rival, 1, 64, 1024)
-	add("Go `Do`, four shards", goLoad, trial{client: "go", work: "lock", shards: 4}, rival, 64, 1024)
-	add("Go `Do`, contended", goLoad, trial{client: "go", work: "contended", shards: 1}, trial{work: "rival-contended"}, 8)
-	add("Go `Lead`", goLoad, trial{client: "go", work: "lead", shards: 1}, trial{work: "rival-lead"}, 1)
-	add("`Mutex`", goLoad, trial{client: "go", work: "rival", shards: 1}, rival, 1, 64, 1024)
-	add("`Mutex`, contended", goLoad, trial{client: "go", work: "rival-contended", shards: 1}, trial{work: "rival-contended"}, 8)
+	add("Go `Do`", goLoad, trial{work: "lock", shards: 1}, rival, 1, 64, 1024)
+	add("Go `Do`, four shards", goLoad, trial{work: "lock", shards: 4}, rival, 64, 1024)
+	add("Go `Do`, contended", goLoad, trial{work: "contended", shards: 1}, trial{work: "rival-contended"}, 8)
+	add("Go `Lead`", goLoad, trial{work: "lead", shards: 1}, trial{work: "rival-lead"}, 1)
+	add("`Mutex`", goLoad, trial{work: "rival", shards: 1}, rival, 1, 64, 1024)
+	add("`Mutex`, contended", goLoad, trial{work: "rival-contended", shards: 1}, trial{work: "rival-contended"}, 8)
 	if o.node != "" {
 		l := o.program("NODE_PATH="+o.node, "node", filepath.Join(o.dir, "cycles.cjs"))
-		add("TypeScript `withLock`", l, trial{client: "typescript", work: "lock", shards: 1}, rival, 1, 64)
+		add("TypeScript `withLock`", l, trial{work: "lock", shards: 1}, rival, 1, 64)
 	}
 	if o.python != "" {
 		l := o.program("PYTHONPATH="+o.python, o.interpreter, "-B", filepath.Join(o.dir, "cycles.py"))
-		add("Python `with client.lock`", l, trial{client: "python", work: "lock", shards: 1}, rival, 1, 16)
+		add("Python `with client.lock`", l, trial{work: "lock", shards: 1}, rival, 1, 16)
 	}
 	if o.java != "" {
 		l := o.program("", "java", "-cp", o.java, filepath.Join(o.dir, "Cycles.java"))
-		add("Java `lock`", l, trial{client: "java", work: "lock", shards: 1}, trial{work: "rival", shards: 1}, 1, 16)
+		add("Java `lock`", l, trial{work: "lock", shards: 1}, trial{work: "rival", shards: 1}, 1, 16)
 	}
 	if o.etcdctl != "" {
-		add("`latchkey lock`", o.runCommands, trial{client: "command", work: "lock", shards: 1}, rival, 1)
-		add("`latchkey lock`, hand-off", o.handOffs, trial{client: "hand-off", work: "lock", shards: 1}, rival, 2)
+		add("`latchkey lock`", o.runCommands, trial{work: "lock", shards: 1}, rival, 1)
+		add("`latchkey lock`, hand-off", o.handOffs, trial{work: "lock", shards: 1}, rival, 2)
 	}
 	return rows
 }
