@@ -106,7 +106,7 @@ func TestDeletingKeysWithEmptyValuesFreesTheQuota(t *testing.T) {
 		t.Run("splits="+splits, func(t *testing.T) {
 			t.Parallel()
 			const quota = 1 << 20
-			s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota), "--initial-splits="+splits)
+			s := harness.Serve(t, fmt.Sprint("--quota-backend-bytes=", quota), "--initial-splits="+splits, "--compact-near-quota=false")
 			var err error
 			for i := 0; err == nil; i++ {
 				_, err = s.C.Put(s.Bound(), fmt.Sprintf("k/%d/%020000d", i%10, i), "")
