@@ -38,7 +38,7 @@ func (i *interceptors) unary(ctx context.Context, req any, info *grpc.UnaryServe
 		return nil, err
 	}
 	resp, err := i.serve(ctx, info.FullMethod, req, handler)
-	if err == nil { // a failed call gets no leader hint, because its caller may be unauthenticated
+	if err == nil { // a failed call gets no routing hint, because its caller may be unauthenticated
 		i.hints.addTrailer(ctx, req)
 	}
 	return resp, err

@@ -81,7 +81,7 @@ func keyOfCall(c *latchkeyv1.Call) []byte {
 	return cmp.Or(c.GetRemove(), c.GetMonitor()).GetKey()
 }
 
-// addHint adds the node to call for its shard to the result of a successful call, if the client has asked for leader hints.
+// addHint adds the node to call for its shard to the result of a successful call, if the client has asked for routing hints.
 func (p *streamPeer) addHint(ctx context.Context, c *callmux.Call, req any) {
 	if p.wantsHints {
 		c.Result.Leader = p.steps.hints.of(ctx, req).Message()

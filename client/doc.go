@@ -17,7 +17,7 @@
 // reports events, and WithCredentials lets locks survive a password change.
 //
 // List every node in the clientv3 endpoints. If a node stops responding, the client repeats its requests
-// at the other nodes. On a cluster with several shards, NewRouting and OpenFor save hops between nodes.
+// at the other nodes. If the client's node lacks a shard, Dial and NewRouting save the hop to a node that has it.
 //
 // Acquires, releases and renewals share one gRPC stream, so unary interceptors do not see them. If a call's context has
 // gRPC metadata, as from clientv3.WithRequireLeader, the client falls back to unary calls and polling, which are slower.

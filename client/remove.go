@@ -71,7 +71,7 @@ func (r *request) removeOnStream(ctx context.Context, key string, created int64,
 
 var errNoPromptResult = errors.New("no lock stream has returned a prompt result")
 
-// releaseOnStream makes one attempt of a call that deletes a key, and waits for it only as long as a call usually takes.
+// releaseOnStream makes one attempt of a call that deletes a key. It gives up at a deadline unless that is zero, or if the stream fails.
 func (r *request) releaseOnStream(ctx context.Context, call *latchkeyv1.Call, key string, deadline time.Time) (*latchkeyv1.CallResult, error) {
 	if r.c.wrapped() || ctx.Err() != nil {
 		return nil, errNoPromptResult

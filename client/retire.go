@@ -11,7 +11,7 @@ import (
 // retire ends a single session after the release of g, or after a refusal if g is nil. If nothing is in doubt, it removes the
 // entry and makes the lease idle. Otherwise it starts a revocation, which outlasts ctx.
 //
-// Invariant: a session never revokes a lease that has become idle. Its successful revocation stands for that.
+// Invariant: a session never revokes a lease that has become idle. To ensure that, retire records a successful revocation.
 func (s *Session) retire(ctx context.Context, g *Grant) *revocation {
 	sound := s.sole && (g == nil || errors.Is(g.ended(), ErrReleased))
 	s.mu.Lock()
