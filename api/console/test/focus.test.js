@@ -54,6 +54,7 @@ test("the keyboard focus survives when a control or a page disappears", async (t
 
   await page.getByRole("link", { name: "Load" }).click();
   await page.getByRole("link", { name: "Locks" }).click();
+  await page.getByLabel("Name prefix").waitFor(); // focus does not wait, and has no effect while the page is hidden
   await page.getByLabel("Name prefix").focus();
   await page.goBack();
   await hasFocus(page.locator("#load-title"));
