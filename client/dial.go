@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/latchkey-db/latchkey/client/internal/standby"
+	"github.com/latchkey-db/latchkey/client/internal/connpool"
 	"github.com/latchkey-db/latchkey/internal/base/etcdlog"
 )
 
@@ -53,7 +53,7 @@ func Dial(config Config) (*Client, error) {
 		return nil, fmt.Errorf("%w: Dial needs an endpoint and a TTL of at least %v", ErrOption, MinTTL)
 	}
 	settings := WithAddressRotation(clientv3.Config{
-		Endpoints: config.Endpoints, TLS: config.TLS, DialOptions: standby.Options(),
+		Endpoints: config.Endpoints, TLS: config.TLS, DialOptions: connpool.Options(),
 		DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: pingTimeout,
 	})
 	if config.Credentials != nil {

@@ -87,7 +87,7 @@ func TestHelpersOutlastFailedLogins(t *testing.T) {
 	}
 }
 
-func TestStandbyWithAStalePasswordMakesWay(t *testing.T) {
+func TestWaitingCandidateWithAStalePasswordMakesWay(t *testing.T) {
 	t.Parallel()
 	node, admin := startGuarded(t)
 	ctx, healthy := minuteContext(t), New(admin)
@@ -96,12 +96,12 @@ func TestStandbyWithAStalePasswordMakesWay(t *testing.T) {
 	_, err := leader.Wait(ctx)
 	check(t, err)
 	config := WithCredentials(clientv3.Config{}, func(context.Context) (string, string, error) { return "u", "u", nil })
-	standby := New(dial(t, config, node).Client).Elect("a", "stale", 2*time.Second, nil)
-	defer standby.Close()
+	waiter := New(dial(t, config, node).Client).Elect("a", "stale", 2*time.Second, nil)
+	defer waiter.Close()
 	awaitKeys(t, healthy, "a", 2)
 	_, err = admin.UserChangePassword(ctx, "u", "other")
 	check(t, err)
 	leader.StepDown()
 	_, err = leader.Wait(ctx)
-	check(t, errors.Join(err, standby.Err()))
+	check(t, errors.Join(err, waiter.Err()))
 }

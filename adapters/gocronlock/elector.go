@@ -14,7 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/fence"
 )
 
-// ErrNotLeader makes a standby skip its jobs.
+// ErrNotLeader makes a waiting candidate skip its jobs.
 var ErrNotLeader = errors.New("gocronlock: this host is not the leader")
 
 const (
@@ -32,8 +32,8 @@ const (
 type Elector struct {
 	*client.Candidate
 
-	// standby is nil unless the elector comes from NewElector.
-	standby *standby
+	// auditor is nil unless the elector comes from NewElector.
+	auditor *skipAuditor
 }
 
 var _ gocron.Elector = (*Elector)(nil)
@@ -41,32 +41,32 @@ var _ gocron.Elector = (*Elector)(nil)
 // NewElector campaigns in the background until the elector or the client is closed. Observers see the leader's identity.
 // A skipped run that may not have run on any host is written to the logger of the client's Etcd.
 func NewElector(c *client.Client, election, identity string) *Elector {
-	s := &standby{client: c, election: election, identity: identity}
+	a := &skipAuditor{client: c, election: election, identity: identity}
 	// With a callback, the client would take its return for the end of the jobs, and resign when it is closed.
 	candidate := c.Elect(election, identity, 0, nil)
-	s.watching.Go(func() { s.watchTerms(candidate) })
-	return &Elector{candidate, s}
+	a.watching.Go(func() { a.watchTerms(candidate) })
+	return &Elector{candidate, a}
 }
 
 // Close ends the candidate and resigns. It is idempotent.
 func (e *Elector) Close() {
 	e.Candidate.Close()
-	if e.standby != nil {
-		e.standby.watching.Wait()
+	if e.auditor != nil {
+		e.auditor.watching.Wait()
 	}
 }
 
 // IsLeader returns nil on the leader, and otherwise ErrNotLeader or the error that has ended the candidate. If no host
 // leads, as after a cold start, it first waits up to five seconds for the election.
 func (e *Elector) IsLeader(ctx context.Context) error {
-	if e.Candidate.IsLeader() || e.standby != nil && e.standby.awaitElection(ctx, e.Candidate) {
+	if e.Candidate.IsLeader() || e.auditor != nil && e.auditor.awaitElection(ctx, e.Candidate) {
 		return nil
 	}
 	return cmp.Or(e.Err(), ErrNotLeader)
 }
 
-// standby makes sure that a run is skipped silently only if another host leads.
-type standby struct {
+// skipAuditor makes sure that a run is skipped silently only if another host leads.
+type skipAuditor struct {
 	client             *client.Client
 	election, identity string
 	// namesake is the token of the last rival that led under this host's identity.
@@ -78,25 +78,25 @@ type standby struct {
 }
 
 // awaitElection reports whether the candidate leads. It logs an error if no host is known to.
-func (s *standby) awaitElection(ctx context.Context, candidate *client.Candidate) bool {
+func (a *skipAuditor) awaitElection(ctx context.Context, candidate *client.Candidate) bool {
 	ctx, cancel := context.WithTimeout(ctx, electionWait)
 	defer cancel()
 	var err error
 	for ctx.Err() == nil && candidate.Err() == nil {
 		var leader client.Leader
-		leader, err = s.client.Leader(ctx, s.election)
-		if err == nil && (leader.Value != s.identity || int64(leader.Token) == s.namesake.Load()) {
-			s.lastSkip.Store(new(time.Now()))
+		leader, err = a.client.Leader(ctx, a.election)
+		if err == nil && (leader.Value != a.identity || int64(leader.Token) == a.namesake.Load()) {
+			a.lastSkip.Store(new(time.Now()))
 			return false
 		}
 		// The candidate learns of its victory a little after its key has become the first.
 		if leadsWithin(ctx, candidate, recheckInterval) {
 			return true
 		}
-		s.namesake.Store(int64(leader.Token))
+		a.namesake.Store(int64(leader.Token))
 	}
-	s.client.Etcd().GetLogger().Sugar().Errorw("gocronlock: skipped a run although no other host is known to lead",
-		"election", s.election, "error", cmp.Or(candidate.Err(), err, ctx.Err()))
+	a.client.Etcd().GetLogger().Sugar().Errorw("gocronlock: skipped a run although no other host is known to lead",
+		"election", a.election, "error", cmp.Or(candidate.Err(), err, ctx.Err()))
 	return false
 }
 
@@ -108,7 +108,7 @@ func leadsWithin(ctx context.Context, candidate *client.Candidate, d time.Durati
 }
 
 // watchTerms calls warnOfTakeover for each new term, until the candidate ends.
-func (s *standby) watchTerms(candidate *client.Candidate) {
+func (a *skipAuditor) watchTerms(candidate *client.Candidate) {
 	var latest fence.Token
 	for {
 		token, err := candidate.Wait(context.Background())
@@ -117,7 +117,7 @@ func (s *standby) watchTerms(candidate *client.Candidate) {
 		}
 		if token != latest {
 			latest = token
-			s.warnOfTakeover()
+			a.warnOfTakeover()
 		}
 		select {
 		case <-time.After(recheckInterval):
@@ -127,10 +127,10 @@ func (s *standby) watchTerms(candidate *client.Candidate) {
 }
 
 // warnOfTakeover reports that a change of leader can lose a run. The previous leader's key may have outlived it, and the
-// standbys leave runs to this host even before its scheduler has started.
-func (s *standby) warnOfTakeover() {
-	log := s.client.Etcd().GetLogger().Sugar().With("election", s.election)
-	if skipped := s.lastSkip.Swap(nil); skipped != nil {
+// other hosts leave runs to this host even before its scheduler has started.
+func (a *skipAuditor) warnOfTakeover() {
+	log := a.client.Etcd().GetLogger().Sugar().With("election", a.election)
+	if skipped := a.lastSkip.Swap(nil); skipped != nil {
 		log.Warnw("gocronlock: this host now leads; if the previous leader failed, its last runs are missing", "last-skipped-run", *skipped)
 		return
 	}

@@ -19,7 +19,7 @@
 // client open until its input ends, so that a leaked renewal shows. "exit" leaves the block, closes the
 // client and ends the process.
 //
-// Mode "elect" is like "lead" with a background election. The command "ask" prints "token TOKEN", which is 0 on a standby,
+// Mode "elect" is like "lead" with a background election. The command "ask" prints "token TOKEN", which is 0 on a waiting candidate,
 // and "step_down" steps down.
 //
 // Mode "schedule" try-locks NAME at each multiple of period_ms, on a clock that is skew_ms ahead, with hold_at_least_ms.

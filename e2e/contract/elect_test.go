@@ -29,7 +29,7 @@ func electAndStepDown(e *env) {
 	w.send("start")
 	token := e.awaitEntry(2)
 	rival := e.enqueue()
-	w.send("step_down") // a standby keeps its position
+	w.send("step_down") // a waiting candidate keeps its position
 	w.wantLeadership(0)
 	e.forceRelease(first)
 	w.wantToken("leading", token)
@@ -67,7 +67,7 @@ func pausedLeader(e *env) {
 	e.awaitQueue(harness.Promptly)
 }
 
-// lateSecret gives a leader and a standby their new password only after their leases have expired.
+// lateSecret gives a leader and a waiting candidate their new password only after their leases have expired.
 func lateSecret(e *env) {
 	file, store := e.startWithAuth()
 	store("wrong")
@@ -76,18 +76,18 @@ func lateSecret(e *env) {
 	stranger.expect("error")
 
 	store("old")
-	leader, standby := e.spawn("lead", "leader", shortTTL, "credentials="+file), e.spawn("elect", "standby", shortTTL, "credentials="+file)
+	leader, waiter := e.spawn("lead", "leader", shortTTL, "credentials="+file), e.spawn("elect", "waiter", shortTTL, "credentials="+file)
 	leader.send("start")
 	leader.expect("leading")
 	blocker := e.enqueue()
-	standby.send("start")
+	waiter.send("start")
 	e.awaitEntry(3)
 	_, err := e.etcd.UserChangePassword(e.bound(), "worker", "new")
 	check(e.T, err)
 	leader.expect("stopped")
 	e.awaitQueue(patience, blocker)
 	leader.quiet(3 * time.Second)
-	standby.quiet(0)
+	waiter.quiet(0)
 	store("new")
 	e.awaitEntry(3)
 }

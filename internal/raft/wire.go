@@ -55,9 +55,9 @@ func (h *Host) newTransport() *transport.Transport {
 	return transport.New(cfg)
 }
 
-// inspect shows incoming messages to the standbys, and returns those that dragonboat may receive.
+// inspect shows incoming messages to the supervisors, and returns those that dragonboat may receive.
 func (h *Host) inspect(messages []raftpb.Message) []raftpb.Message {
-	h.standbys.note(messages)
+	h.supervisors.note(messages)
 	return slices.DeleteFunc(messages, h.bypassesSnapshot)
 }
 

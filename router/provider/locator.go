@@ -65,11 +65,11 @@ type Locator struct {
 	slow bool
 	// leader leads in term, the highest in which a provider has named one.
 	leader, term uint64
-	// standby is a provider that knows no leader, or the zero value. standbys also keeps the former standbys
+	// fallback is a provider that knows no leader, or the zero value. fallbacks also keeps the former fallbacks
 	// until they are lost, so that Lost can cancel the calls that are still in flight to them.
-	standby  Target
-	standbys map[uint64]standby
-	// settled is when Await last returned a standby, or zero if there has been a target since.
+	fallback  Target
+	fallbacks map[uint64]fallback
+	// settled is when Await last returned a fallback, or zero if there has been a target since.
 	settled time.Time
 	// found is closed, and replaced, when a target becomes usable.
 	found chan struct{}
@@ -82,8 +82,8 @@ type Locator struct {
 	watching bool
 }
 
-// standby is a provider that knows no leader. retire ends its context.
-type standby struct {
+// fallback is a provider that knows no leader. retire ends its context.
+type fallback struct {
 	Target
 	retire context.CancelFunc
 	// resolved is its last Status.Resolved.
@@ -93,7 +93,7 @@ type standby struct {
 // NewLocator returns a locator that knows no provider yet.
 func NewLocator(c LocatorConfig) *Locator {
 	return &Locator{
-		c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool), standbys: make(map[uint64]standby),
+		c: c, retire: func() {}, found: make(chan struct{}), probing: make(map[uint64]bool), fallbacks: make(map[uint64]fallback),
 		gap: timing.Backoff{First: firstProbeGap, Max: max(firstProbeGap, c.Election/10)},
 	}
 }
@@ -130,14 +130,14 @@ func (l *Locator) Await(ctx context.Context, leaderless bool, obsolete func() er
 			return Target{}, err
 		}
 		l.mu.Lock()
-		wait, standby := l.probeLocked(), l.standby
-		settles := leaderless && standby.Node != 0 && (time.Since(began) >= l.c.Election || time.Since(l.settled) < 3*l.c.Election)
+		wait, fallback := l.probeLocked(), l.fallback
+		settles := leaderless && fallback.Node != 0 && (time.Since(began) >= l.c.Election || time.Since(l.settled) < 3*l.c.Election)
 		if settles {
 			l.settled = time.Now()
 		}
 		l.mu.Unlock()
 		if settles {
-			return standby, nil
+			return fallback, nil
 		}
 		select {
 		case <-found:
@@ -183,7 +183,7 @@ func (l *Locator) Note(node uint64, s Status) {
 	if !s.Serves || s.Leader == 0 || s.Term < l.term {
 		l.dropLocked(node)
 		if s.Serves {
-			l.standByLocked(node, s.Resolved)
+			l.addFallbackLocked(node, s.Resolved)
 		}
 		return
 	}
@@ -224,17 +224,17 @@ func (l *Locator) Fast() bool {
 	return l.usableLocked() && !l.slow
 }
 
-// standByLocked makes a node the standby, unless the present one has resolved more and so can serve more reads.
-func (l *Locator) standByLocked(node uint64, resolved int64) {
-	s, ok := l.standbys[node]
+// addFallbackLocked makes a node the fallback, unless the present one has resolved more and so can serve more reads.
+func (l *Locator) addFallbackLocked(node uint64, resolved int64) {
+	s, ok := l.fallbacks[node]
 	if !ok {
 		s.Node = node
 		s.Over, s.retire = context.WithCancel(context.Background())
 	}
 	s.resolved = resolved
-	l.standbys[node] = s
-	if resolved >= l.standbys[l.standby.Node].resolved {
-		l.standby = s.Target
+	l.fallbacks[node] = s
+	if resolved >= l.fallbacks[l.fallback.Node].resolved {
+		l.fallback = s.Target
 	}
 }
 
@@ -243,9 +243,9 @@ func (l *Locator) Lost(node uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dropLocked(node)
-	if s, ok := l.standbys[node]; ok {
+	if s, ok := l.fallbacks[node]; ok {
 		s.retire()
-		delete(l.standbys, node)
+		delete(l.fallbacks, node)
 	}
 	if node == l.target.Node {
 		l.retire()
@@ -258,8 +258,8 @@ func (l *Locator) dropLocked(node uint64) {
 	if node == l.target.Node {
 		l.heard = time.Time{}
 	}
-	if node == l.standby.Node {
-		l.standby = Target{}
+	if node == l.fallback.Node {
+		l.fallback = Target{}
 	}
 }
 

@@ -27,7 +27,7 @@ func TestRaftMessagesNeedNoNewConnection(t *testing.T) {
 	w := m.Wire("data")
 	w.Listen(func(uint64, []byte) {}, nil)
 	m.Reach(2)
-	until(t, "a standby stream", func() bool { return m.pool.has(route{2, "data"}) })
+	until(t, "a warm stream", func() bool { return m.pool.has(route{2, "data"}) })
 	n.doors[2].refuseNew(true)
 	for range 2 { // dragonboat closes idle connections
 		ctx, cancel := context.WithCancel(t.Context())

@@ -1,6 +1,6 @@
-// Package standby is a round-robin gRPC balancer that keeps two connections, and delays the replacement of one while
+// Package connpool is a round-robin gRPC balancer that keeps two connections, and delays the replacement of one while
 // the other is open. With gRPC's own balancer, all clients of a restarted node redial it in the same second.
-package standby
+package connpool
 
 import (
 	"math/rand/v2"
@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	name = "latchkey_standby"
+	name = "latchkey_connpool"
 	// wanted is the number of connections to keep.
 	wanted = 2
 	// spread bounds the random delay of a dial while a connection is open.

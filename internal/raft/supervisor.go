@@ -14,14 +14,14 @@ import (
 // A non-voter polls a silent leader after pollAfterTicks, and reports having no leader after forgetAfterTicks. Counting
 // ticks instead of clock time lets a paused process keep its leader when it resumes.
 const (
-	standbyTicksPerElection = 4
-	pollAfterTicks          = standbyTicksPerElection / 2
-	forgetAfterTicks        = 2 * standbyTicksPerElection
+	supervisorTicksPerElection = 4
+	pollAfterTicks             = supervisorTicksPerElection / 2
+	forgetAfterTicks           = 2 * supervisorTicksPerElection
 )
 
-// standby runs beside a replica that may lack a vote. It detects a silent leader, because dragonboat's non-voting replicas
+// supervisor runs beside a replica that may lack a vote. It detects a silent leader, because dragonboat's non-voting replicas
 // have no election timer. It also restarts a demotable replica when messages address it by a later Raft ID.
-type standby struct {
+type supervisor struct {
 	r         *Replica
 	demotable bool
 	// demoted signals that a message has addressed the replica by a higher Raft ID than before. It has capacity 1.
@@ -38,12 +38,12 @@ type standby struct {
 	heard uint64
 }
 
-// standbys holds a host's standbys by shard ID.
-type standbys struct{ byShard sync.Map }
+// supervisors holds a host's supervisors by shard ID.
+type supervisors struct{ byShard sync.Map }
 
-// start runs a standby until its replica closes.
-func (all *standbys) start(r *Replica, demotable bool) {
-	s := &standby{r: r, demotable: demotable, demoted: make(chan struct{}, 1)}
+// start runs a supervisor until its replica closes.
+func (all *supervisors) start(r *Replica, demotable bool) {
+	s := &supervisor{r: r, demotable: demotable, demoted: make(chan struct{}, 1)}
 	all.byShard.Store(r.shardID, s)
 	r.wg.Go(func() {
 		defer all.byShard.CompareAndDelete(r.shardID, s)
@@ -51,19 +51,19 @@ func (all *standbys) start(r *Replica, demotable bool) {
 	})
 }
 
-// note passes incoming messages to the standbys that they address.
-func (all *standbys) note(messages []raftpb.Message) {
+// note passes incoming messages to the supervisors that they address.
+func (all *supervisors) note(messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
 		found, _ := all.byShard.Load(m.ShardID)
-		if s, ok := found.(*standby); ok && raftid.Replica(m.To) == s.r.replicaID {
+		if s, ok := found.(*supervisor); ok && raftid.Replica(m.To) == s.r.replicaID {
 			s.note(m)
 		}
 	}
 }
 
 // note records the leader's activity, and the highest Raft ID by which incoming messages address the replica.
-func (s *standby) note(m *raftpb.Message) {
+func (s *supervisor) note(m *raftpb.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m.Type == raftpb.Heartbeat || m.Type == raftpb.Replicate || m.Type == raftpb.ReadIndexResp {
@@ -78,8 +78,8 @@ func (s *standby) note(m *raftpb.Message) {
 	}
 }
 
-func (s *standby) run() {
-	ticker := time.NewTicker(s.r.host.electionTimeout() / standbyTicksPerElection)
+func (s *supervisor) run() {
+	ticker := time.NewTicker(s.r.host.electionTimeout() / supervisorTicksPerElection)
 	defer ticker.Stop()
 	for {
 		select {
@@ -101,7 +101,7 @@ func (s *standby) run() {
 	}
 }
 
-func (s *standby) watchLeader() {
+func (s *supervisor) watchLeader() {
 	r, known := s.r, s.r.Leader()
 	s.mu.Lock()
 	heard := s.heard >= max(known.Term, 1)
@@ -129,7 +129,7 @@ func (s *standby) watchLeader() {
 }
 
 // votes checks by Raft ID, because a demoted replica's old ID stays a voter until the demotion applies.
-func (s *standby) votes() bool {
+func (s *supervisor) votes() bool {
 	_, voters := s.r.raftVoters()
 	return voters[s.r.raftID.Load()] != ""
 }
