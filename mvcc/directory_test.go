@@ -12,7 +12,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/test/testenv"
 )
 
-// Replicas must reach the same verdict on a try-lock with and without the index of creations.
+// Replicas must reach the same result on a try-lock with and without the index of creations.
 func TestLeasedChildrenDoNotDependOnTheIndex(t *testing.T) {
 	e, random := memEnv(t), rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	for range 60 {

@@ -17,7 +17,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// finds waits until the check has the given verdict and all the findings.
+// finds waits until the check has the given result and all the findings.
 func (c *cluster) finds(healthy bool, findings ...string) {
 	c.t.Helper()
 	until(c.t, "the check to find "+strings.Join(findings, "; "), func() bool {

@@ -109,14 +109,14 @@ func (c *checker) show(out *printer, result *latchkeyv1.ClusterCheck) error {
 	if voters := result.GetSystemVoters(); len(voters) > 0 {
 		out.row(fmt.Sprintf("The system shard's voters are %s. It stops if %d of them are down at once.", strings.Join(voters, ","), (len(voters)+1)/2))
 	}
-	verdict := "is not"
+	verb := "is not"
 	if result.GetOk() {
-		verdict = "is"
+		verb = "is"
 	}
 	if nodes := result.GetStopping(); len(nodes) > 0 {
-		out.row("It " + verdict + " safe to stop " + strings.Join(nodes, ",") + " now.")
+		out.row("It " + verb + " safe to stop " + strings.Join(nodes, ",") + " now.")
 	} else {
-		out.row("The cluster " + verdict + " healthy.")
+		out.row("The cluster " + verb + " healthy.")
 	}
 	return out.flush()
 }

@@ -102,12 +102,12 @@ func checkHistory(t *testing.T, s *harness.Served, shards, round int) bool {
 		ops[i] = porcupine.Operation{ClientId: op.client, Input: op.in, Output: op.out, Call: op.begin, Return: op.ended}
 	}
 	begin := time.Now()
-	verdict, info := porcupine.CheckOperationsVerbose(historyModel(start), ops, harness.LongWait)
+	result, info := porcupine.CheckOperationsVerbose(historyModel(start), ops, harness.LongWait)
 	t.Logf("round %d: %d calls, %d without an answer, %d of unknown outcome, checked in %v",
 		round, len(ops), unanswered, unknown, time.Since(begin))
-	if verdict != porcupine.Ok {
+	if result != porcupine.Ok {
 		path := t.ArtifactDir() + "/history.html"
-		t.Errorf("round %d: verdict %s, history in %s: %v", round, verdict, path, porcupine.VisualizePath(historyModel(start), info, path))
+		t.Errorf("round %d: result %s, history in %s: %v", round, result, path, porcupine.VisualizePath(historyModel(start), info, path))
 	}
 	return !t.Failed()
 }

@@ -79,7 +79,7 @@ func TestSystemd(t *testing.T) {
 			size /= 10 // the older releases are here for their behavior
 		}
 		l := c.startLoad(size)
-		t.Log(c.page.Run("systemd-rehearse", "--rehearse", "--rehearse || true")) // the verdict depends on the machine
+		t.Log(c.page.Run("systemd-rehearse", "--rehearse", "--rehearse || true")) // the result depends on the machine
 		l.check("rehearsal")
 
 		t.Log(c.page.Run("systemd-move"))

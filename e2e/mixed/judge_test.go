@@ -11,7 +11,7 @@ import (
 
 // judge returns what no order of grants can explain in a history. It must have ended.
 func judge(h *history) []string {
-	j := &verdict{found: slices.Clone(h.broken)}
+	f := &findings{found: slices.Clone(h.broken)}
 	holds, looks := make(map[string][]hold), make(map[string][]look)
 	for _, one := range h.holds {
 		holds[one.lock] = append(holds[one.lock], one)
@@ -22,31 +22,31 @@ func judge(h *history) []string {
 	for lock := range holds {
 		of, seen := holds[lock], looks[lock]
 		slices.SortFunc(of, func(a, b hold) int { return cmp.Or(cmp.Compare(a.token, b.token), a.told.Compare(b.told)) })
-		j.tokens(of)
-		j.turns(of)
-		j.permits(of)
-		j.asked(of, seen)
-		j.places(of, seen)
-		j.passed(of, seen)
+		f.tokens(of)
+		f.turns(of)
+		f.permits(of)
+		f.asked(of, seen)
+		f.places(of, seen)
+		f.passed(of, seen)
 	}
-	return j.found
+	return f.found
 }
 
-type verdict struct{ found []string }
+type findings struct{ found []string }
 
-func (j *verdict) violation(format string, args ...any) {
-	j.found = append(j.found, fmt.Sprintf(format, args...))
+func (f *findings) violation(format string, args ...any) {
+	f.found = append(f.found, fmt.Sprintf(format, args...))
 }
 
 // tokens: each grant has one of its own.
-func (j *verdict) tokens(byToken []hold) {
+func (f *findings) tokens(byToken []hold) {
 	for i := range byToken {
 		h := &byToken[i]
 		if h.token <= 0 {
-			j.violation("%s: no token: %v", h.lock, h)
+			f.violation("%s: no token: %v", h.lock, h)
 		}
 		if i > 0 && h.token == byToken[i-1].token {
-			j.violation("%s: the same token twice: %v; %v", h.lock, &byToken[i-1], h)
+			f.violation("%s: the same token twice: %v; %v", h.lock, &byToken[i-1], h)
 		}
 	}
 }
@@ -55,14 +55,14 @@ func (j *verdict) tokens(byToken []hold) {
 // have the lock beside one with an earlier place is told that it has it when that one has it
 // no more. This is exclusion, the order of asking and the growth of tokens at once: of two that
 // may not hold together the one with the lower token holds first.
-func (j *verdict) turns(byToken []hold) {
+func (f *findings) turns(byToken []hold) {
 	// last is, for each mode, who of those with lower tokens has the lock for longest.
 	last := make(map[mode]*hold)
 	for i := range byToken {
 		h := &byToken[i]
 		for m, before := range last {
 			if !m.beside(h.mode) && h.told.Before(before.until) {
-				j.violation("%s: told too early: %v; before it is %v", h.lock, h, before)
+				f.violation("%s: told too early: %v; before it is %v", h.lock, h, before)
 			}
 		}
 		m := h.mode
@@ -74,7 +74,7 @@ func (j *verdict) turns(byToken []hold) {
 }
 
 // permits: those who have permits of a semaphore have no more together than there are.
-func (j *verdict) permits(all []hold) {
+func (f *findings) permits(all []hold) {
 	type change struct {
 		at      time.Time
 		permits int
@@ -91,13 +91,13 @@ func (j *verdict) permits(all []hold) {
 	taken := 0
 	for _, c := range changes {
 		if taken += c.permits; taken > c.hold.mode.of && c.permits > 0 {
-			j.violation("%s: %d permits at once: %v", c.hold.lock, taken, c.hold)
+			f.violation("%s: %d permits at once: %v", c.hold.lock, taken, c.hold)
 		}
 	}
 }
 
 // asked: who begins to ask when a place has been seen comes behind that.
-func (j *verdict) asked(all []hold, seen []look) {
+func (f *findings) asked(all []hold, seen []look) {
 	slices.SortFunc(seen, func(a, b look) int { return a.got.Compare(b.got) })
 	// youngest is, for each look, the youngest place of it and of those before it.
 	youngest := make([]int64, len(seen))
@@ -113,13 +113,13 @@ func (j *verdict) asked(all []hold, seen []look) {
 		h := &all[i]
 		n, _ := slices.BinarySearchFunc(seen, h.asked, func(l look, t time.Time) int { return l.got.Compare(t) })
 		if n > 0 && youngest[n-1] >= h.token {
-			j.violation("%s: came before the place %d, which was seen before: %v", h.lock, youngest[n-1], h)
+			f.violation("%s: came before the place %d, which was seen before: %v", h.lock, youngest[n-1], h)
 		}
 	}
 }
 
 // places: while somebody certainly has a lock its place is there.
-func (j *verdict) places(all []hold, seen []look) {
+func (f *findings) places(all []hold, seen []look) {
 	slices.SortFunc(seen, func(a, b look) int { return a.sent.Compare(b.sent) })
 	for i := range all {
 		h := &all[i]
@@ -128,7 +128,7 @@ func (j *verdict) places(all []hold, seen []look) {
 				break
 			}
 			if l.got.Before(h.until) && !slices.Contains(l.places, h.token) {
-				j.violation("%s: at %s there were %v, and not %v", h.lock, clock(l.got), l.places, h)
+				f.violation("%s: at %s there were %v, and not %v", h.lock, clock(l.got), l.places, h)
 			}
 		}
 	}
@@ -136,7 +136,7 @@ func (j *verdict) places(all []hold, seen []look) {
 
 // passed: who has a lock alone was the first, and nothing ever comes before what is there. So no
 // earlier place can be seen after it was told, whether it still had the lock by then or not.
-func (j *verdict) passed(all []hold, seen []look) {
+func (f *findings) passed(all []hold, seen []look) {
 	seen = slices.DeleteFunc(slices.Clone(seen), func(l look) bool { return len(l.places) == 0 })
 	slices.SortFunc(seen, func(a, b look) int { return a.sent.Compare(b.sent) })
 	// oldest is, for each look, which of it and of those behind it has the oldest place.
@@ -151,7 +151,7 @@ func (j *verdict) passed(all []hold, seen []look) {
 		h := &all[i]
 		n := sentFrom(seen, h.told)
 		if h.mode.exclusive() && n < len(seen) && oldest[n].places[0] < h.token {
-			j.violation("%s: at %s there were still %v: %v", h.lock, clock(oldest[n].got), oldest[n].places, h)
+			f.violation("%s: at %s there were still %v: %v", h.lock, clock(oldest[n].got), oldest[n].places, h)
 		}
 	}
 }

@@ -60,21 +60,21 @@ func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
 	t := &Ticket{e: e, w: w, index: e.current().index, batch: batchOf(ctx)}
 	t.estimated = t.estimate(w.Txn)
 	for all := t.estimated; ; {
-		v := t.reserve(all)
-		for _, record := range v.records {
+		result := t.reserve(all)
+		for _, record := range result.records {
 			record.log(ctx, e.c.Log)
 		}
 		switch {
-		case v.rejected != nil:
-			return nil, v.rejected
-		case len(v.doubtful) == 0:
+		case result.rejected != nil:
+			return nil, result.rejected
+		case len(result.doubtful) == 0:
 			return t, nil
 		case w.Mode == router.Grouped:
 			t.Cancel()
 			return nil, router.ForQuota
 		case t.evaluated != nil:
 			t.refreshes++
-			for _, a := range v.doubtful {
+			for _, a := range result.doubtful {
 				if _, err := a.refresh.Get(ctx, struct{}{}); err != nil {
 					return nil, err
 				}
@@ -88,8 +88,8 @@ func (e *Enforcer) Admit(ctx context.Context, w Write) (*Ticket, error) {
 	}
 }
 
-// verdict is the result of an attempt to reserve. The write is admitted unless rejected or doubtful is set.
-type verdict struct {
+// reserveResult is the outcome of an attempt to reserve. The write is admitted unless rejected or doubtful is set.
+type reserveResult struct {
 	rejected *ExceededError
 	// doubtful are the accounts that need better figures.
 	doubtful []*account
@@ -97,7 +97,7 @@ type verdict struct {
 }
 
 // reserve charges all accounts or none.
-func (t *Ticket) reserve(all costs) (v verdict) {
+func (t *Ticket) reserve(all costs) (result reserveResult) {
 	t.e.mu.Lock()
 	defer t.e.mu.Unlock()
 	if t.evaluated == nil {
@@ -107,13 +107,13 @@ func (t *Ticket) reserve(all costs) (v verdict) {
 	}
 	for a, c := range all {
 		if over, doubtful := t.check(a, c.growth); doubtful {
-			v.doubtful = append(v.doubtful, a)
+			result.doubtful = append(result.doubtful, a)
 		} else if over != nil {
-			return verdict{rejected: over, records: a.note(over)}
+			return reserveResult{rejected: over, records: a.note(over)}
 		}
 	}
-	if len(v.doubtful) > 0 {
-		return v
+	if len(result.doubtful) > 0 {
+		return result
 	}
 	for a, c := range all {
 		a.inFlight = a.inFlight.plus(c.growth)
@@ -134,7 +134,7 @@ func (t *Ticket) reserve(all costs) (v verdict) {
 		}
 	}
 	t.reserved = all
-	return v
+	return result
 }
 
 // check returns the limit of an account that the write exceeds, unless the figures leave a doubt.

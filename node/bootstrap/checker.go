@@ -144,9 +144,9 @@ func (g *Checker) ChecksAddresses() bool { return g.checksAddresses.Load() }
 
 // adoptAddressCheck turns the default address check off if a peer of the same cluster lacks it. That cluster
 // began with an earlier release, so its certificates may not pass.
-func (g *Checker) adoptAddressCheck(verdicts []verdict) error {
-	lax := func(v verdict) bool { return (v.stance == agrees || v.stance == admits) && !v.checksAddresses }
-	if !g.ChecksAddresses() || !slices.ContainsFunc(verdicts, lax) {
+func (g *Checker) adoptAddressCheck(results []probeResult) error {
+	lax := func(r probeResult) bool { return (r.stance == agrees || r.stance == admits) && !r.checksAddresses }
+	if !g.ChecksAddresses() || !slices.ContainsFunc(results, lax) {
 		return nil
 	}
 	g.checksAddresses.Store(false)
@@ -169,40 +169,40 @@ func (g *Checker) Check(ctx context.Context) error {
 	vetoLog := rate.Sometimes{Interval: logInterval}
 	backoff := timing.Backoff{First: firstPause, Max: longestPause}
 	for {
-		verdicts := g.survey(ctx)
+		results := g.survey(ctx)
 		if ctx.Err() != nil {
-			return g.interrupted(ctx, verdicts)
+			return g.interrupted(ctx, results)
 		}
-		if err := errors.Join(g.adoptAddressCheck(verdicts), g.remember()); err != nil {
+		if err := errors.Join(g.adoptAddressCheck(results), g.remember()); err != nil {
 			return err
 		}
-		if anyOf(verdicts, admits) {
-			return g.pass(verdicts)
+		if anyOf(results, admits) {
+			return g.pass(results)
 		}
-		if anyOf(verdicts, objects) {
-			return g.refuse(verdicts)
+		if anyOf(results, objects) {
+			return g.refuse(results)
 		}
-		awaited, held := g.holdouts(verdicts)
+		awaited, held := g.holdouts(results)
 		g.held.Store(len(awaited) > 0)
-		vetoes, lasting := g.vetoes(verdicts)
+		vetoes, lasting := g.vetoes(results)
 		if lasting {
 			vetoLog.Do(func() { g.mesh.Log.Warn("waiting instead of creating an empty cluster", slog.Any("reasons", vetoes)) })
 		}
 		if len(awaited)+len(held) > 0 {
 			sometimes.Do(func() { g.sayHeld(awaited, held) })
-		} else if len(vetoes) == 0 && !anyOf(verdicts, undecided) && g.majorityAgrees(verdicts) {
-			return g.pass(verdicts)
+		} else if len(vetoes) == 0 && !anyOf(results, undecided) && g.majorityAgrees(results) {
+			return g.pass(results)
 		}
 		timing.Sleep(ctx, backoff.Next())
 	}
 }
 
 // vetoes returns those of this node and its peers. lasting says that one may need an operator.
-func (g *Checker) vetoes(verdicts []verdict) (vetoes []string, lasting bool) {
-	for _, v := range append([]verdict{{peer: datadir.Member{Name: thisNode}, veto: g.veto()}}, verdicts...) {
-		if v.veto != "" {
-			vetoes = append(vetoes, v.peer.Name+": "+v.veto)
-			lasting = lasting || v.veto != vetoListening && v.veto != vetoListing
+func (g *Checker) vetoes(results []probeResult) (vetoes []string, lasting bool) {
+	for _, r := range append([]probeResult{{peer: datadir.Member{Name: thisNode}, veto: g.veto()}}, results...) {
+		if r.veto != "" {
+			vetoes = append(vetoes, r.peer.Name+": "+r.veto)
+			lasting = lasting || r.veto != vetoListening && r.veto != vetoListing
 		}
 	}
 	return vetoes, lasting
@@ -220,16 +220,16 @@ func (g *Checker) sayHeld(awaited, held []string) {
 }
 
 // refuse records the peers that object, and returns the first objection. It returns nil if there is none.
-func (g *Checker) refuse(verdicts []verdict) error {
+func (g *Checker) refuse(results []probeResult) error {
 	var objectors []uint64
 	var first error
-	for _, v := range verdicts {
-		if v.stance != objects {
+	for _, r := range results {
+		if r.stance != objects {
 			continue
 		}
-		objectors = append(objectors, v.peer.ID)
+		objectors = append(objectors, r.peer.ID)
 		if first == nil {
-			first = v.objection
+			first = r.objection
 		}
 	}
 	if first == nil {
@@ -241,42 +241,42 @@ func (g *Checker) refuse(verdicts []verdict) error {
 
 // interrupted returns the error of a check whose context ended, after it has recorded the objections so far.
 // The cause is one of them if the node's mesh saw a permanent rejection before the probes did.
-func (g *Checker) interrupted(ctx context.Context, verdicts []verdict) error {
+func (g *Checker) interrupted(ctx context.Context, results []probeResult) error {
 	cause := context.Cause(ctx)
 	refused, ok := errors.AsType[*peer.RefusedError](cause)
 	if ok && refused.Proved {
-		return g.refuse(slices.Insert(verdicts, 0, verdict{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
+		return g.refuse(slices.Insert(results, 0, probeResult{peer: datadir.Member{ID: refused.Node}, stance: objects, objection: cause}))
 	}
 	if ok {
 		// Only a whole probe tells another token from the same token with another peer secret.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.mesh.Timeout)
 		defer cancel()
-		verdicts = g.survey(ctx)
-		if objection := g.refuse(verdicts); objection != nil {
+		results = g.survey(ctx)
+		if objection := g.refuse(results); objection != nil {
 			return errors.Join(objection, g.remember())
 		}
 	}
-	return errors.Join(cause, g.refuse(verdicts), g.remember())
+	return errors.Join(cause, g.refuse(results), g.remember())
 }
 
 // holdouts names the peers that objected at an earlier start and do not agree now, and the peers that wait for such peers.
-func (g *Checker) holdouts(verdicts []verdict) (awaited, held []string) {
-	for _, v := range verdicts {
-		if v.stance != agrees && slices.Contains(g.dir.Identity().Objectors, v.peer.ID) {
-			awaited = append(awaited, v.peer.Name)
+func (g *Checker) holdouts(results []probeResult) (awaited, held []string) {
+	for _, r := range results {
+		if r.stance != agrees && slices.Contains(g.dir.Identity().Objectors, r.peer.ID) {
+			awaited = append(awaited, r.peer.Name)
 		}
-		if v.held && v.veto == "" {
-			held = append(held, v.peer.Name)
+		if r.held && r.veto == "" {
+			held = append(held, r.peer.Name)
 		}
 	}
 	return awaited, held
 }
 
 // majorityAgrees reports whether this node and the peers that agree are a majority of the initial members.
-func (g *Checker) majorityAgrees(verdicts []verdict) bool {
+func (g *Checker) majorityAgrees(results []probeResult) bool {
 	votes := 1
-	for _, v := range verdicts {
-		if v.stance == agrees && slices.ContainsFunc(g.initial, func(m datadir.Member) bool { return m.ID == v.peer.ID }) {
+	for _, r := range results {
+		if r.stance == agrees && slices.ContainsFunc(g.initial, func(m datadir.Member) bool { return m.ID == r.peer.ID }) {
 			votes++
 		}
 	}

@@ -42,25 +42,25 @@ func (g *Checker) Discover(ctx context.Context, listed []datadir.Member, former 
 	}
 	g.held.Store(true) // a peer with the state new must not count this node toward its majority
 	var mu sync.Mutex
-	matching := make(map[uint64]verdict)
+	matching := make(map[uint64]probeResult)
 	stop := g.watchBackups(ctx)
 	defer stop()
 	s.Peers, s.Callers = g.peers, g.callers
 	s.Veto = func() (string, error) { return g.veto(), g.remember() }
 	s.Probe = func(ctx context.Context, m datadir.Member) Finding {
-		v := g.verdictOf(ctx, m)
-		if v.stance != agrees && v.stance != admits {
-			return Finding{HasCluster: v.hasCluster, Mismatch: cmp.Or(v.failure, errMismatch)}
+		r := g.examine(ctx, m)
+		if r.stance != agrees && r.stance != admits {
+			return Finding{HasCluster: r.hasCluster, Mismatch: cmp.Or(r.failure, errMismatch)}
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		matching[m.ID] = v
-		return Finding{HasCluster: v.hasCluster || v.stance == admits, Veto: v.veto}
+		matching[m.ID] = r
+		return Finding{HasCluster: r.hasCluster || r.stance == admits, Veto: r.veto}
 	}
 	admitted, err := s.Run(ctx)
 	if admitted != nil || err != nil {
 		return admitted, errors.Join(err, g.remember())
 	}
-	verdicts := slices.Collect(maps.Values(matching))
-	return nil, errors.Join(g.adoptAddressCheck(verdicts), g.pass(verdicts))
+	results := slices.Collect(maps.Values(matching))
+	return nil, errors.Join(g.adoptAddressCheck(results), g.pass(results))
 }

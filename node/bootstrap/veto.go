@@ -126,12 +126,12 @@ func (g *Checker) veto() string {
 }
 
 // remember stores the evidence, with the highest clock bound of the peers that would form the same cluster.
-func (g *Checker) remember(verdicts ...verdict) error {
+func (g *Checker) remember(results ...probeResult) error {
 	e := &g.evidence
 	e.mu.Lock()
-	for _, v := range verdicts {
-		if e.open && v.stance == agrees {
-			e.known.ClockAbove = max(e.known.ClockAbove, v.clockAbove)
+	for _, r := range results {
+		if e.open && r.stance == agrees {
+			e.known.ClockAbove = max(e.known.ClockAbove, r.clockAbove)
 		}
 	}
 	known := e.known
@@ -140,8 +140,8 @@ func (g *Checker) remember(verdicts ...verdict) error {
 }
 
 // pass ends the node's veto, after it has stored what the node needs to start as an initial member.
-func (g *Checker) pass(verdicts []verdict) error {
-	if err := g.remember(verdicts...); err != nil {
+func (g *Checker) pass(results []probeResult) error {
+	if err := g.remember(results...); err != nil {
 		return err
 	}
 	g.evidence.mu.Lock()

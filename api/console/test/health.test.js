@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { checkLooks, open, rows, see } from "./browser.js";
 import { eventually, startCluster, startNode } from "./server.js";
 
-/** Waits until the console has the verdict, findings and remedies of latchkey check, and these match a pattern. */
+/** Waits until the console has the result, findings and remedies of latchkey check, and these match a pattern. */
 async function agree(page, node, healthy, pattern = /^/) {
   await eventually(async () => {
     const { ok, problems, warnings } = await node.check();

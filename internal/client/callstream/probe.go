@@ -46,7 +46,7 @@ type suspicion struct {
 	failure  *Call
 	// probed is when the last probe began. It is zero after a response, and when the trouble has ended.
 	probed time.Time
-	// comparing counts the probes that have had a response and await the verdict.
+	// comparing counts the probes that have had a response and await the comparison with the stream.
 	comparing int
 	// cancelDial ends the last dial that silence has caused, or is nil.
 	cancelDial context.CancelFunc

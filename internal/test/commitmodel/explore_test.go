@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// verdict is what an exploration has found.
-type verdict struct {
+// exploration is the result of a search of the model's states.
+type exploration struct {
 	states, transitions int
 	depth               int
 	// bad is the promise that was broken, "" if all held, and trace the shortest way there.
@@ -18,8 +18,8 @@ type verdict struct {
 	trace []string
 }
 
-func (v *verdict) String() string {
-	return fmt.Sprintf("%s\n  %s", v.bad, strings.Join(v.trace, "\n  "))
+func (e *exploration) String() string {
+	return fmt.Sprintf("%s\n  %s", e.bad, strings.Join(e.trace, "\n  "))
 }
 
 // node is a state that has been met: its fingerprint, and whence it was met first.
@@ -117,8 +117,8 @@ func orders(ages []uint8, all bool) [][]uint8 {
 
 // explore goes through all states that a model can come to, breadth first, until one
 // breaks a promise; waiting for ever counts where waits is set.
-func (m *model) explore(waits bool) *verdict {
-	v, seen := &verdict{}, newMet()
+func (m *model) explore(waits bool) *exploration {
+	result, seen := &exploration{}, newMet()
 	type entry struct {
 		s  state
 		at uint32
@@ -140,9 +140,9 @@ func (m *model) explore(waits bool) *verdict {
 				stuck = stuck && !act.progress()
 				after := e.s
 				bad := m.do(&after, act)
-				v.transitions++
+				result.transitions++
 				if bad != "" {
-					return v.found(m, seen, roots, e.at, bad, act)
+					return result.found(m, seen, roots, e.at, bad, act)
 				}
 				m.canonical(&after)
 				if seen.add(&after, e.at, act) {
@@ -151,18 +151,18 @@ func (m *model) explore(waits bool) *verdict {
 			}
 			if stuck {
 				if bad := m.unfinished(&e.s); bad != "" {
-					return v.found(m, seen, roots, e.at, bad)
+					return result.found(m, seen, roots, e.at, bad)
 				}
 			}
 		}
-		v.depth++
+		result.depth++
 	}
-	v.states = len(seen.nodes)
-	return v
+	result.states = len(seen.nodes)
+	return result
 }
 
 // found fills in the way to a broken promise: to a node that was met, and what was done there.
-func (v *verdict) found(m *model, seen *met, roots, at uint32, bad string, last ...action) *verdict {
+func (e *exploration) found(m *model, seen *met, roots, at uint32, bad string, last ...action) *exploration {
 	acts := slices.Clone(last)
 	for at > roots {
 		acts = append(acts, seen.nodes[at-1].act)
@@ -172,7 +172,7 @@ func (v *verdict) found(m *model, seen *met, roots, at uint32, bad string, last 
 	s := m.initial()[at-1]
 	again := ""
 	for _, act := range acts {
-		v.trace = append(v.trace, m.describe(&s, act))
+		e.trace = append(e.trace, m.describe(&s, act))
 		again = m.do(&s, act)
 	}
 	if len(last) == 0 {
@@ -181,8 +181,8 @@ func (v *verdict) found(m *model, seen *met, roots, at uint32, bad string, last 
 	if promise, _, _ := strings.Cut(bad, ":"); !strings.HasPrefix(again, promise) {
 		panic(fmt.Sprintf("%s, and %q when the same is done without canonical states", bad, again))
 	}
-	v.states, v.bad = len(seen.nodes), again
-	return v
+	e.states, e.bad = len(seen.nodes), again
+	return e
 }
 
 // unfinished says who waits for ever in a state in which nothing more happens by itself.

@@ -295,7 +295,7 @@ func (tr *transactors) check(tb testing.TB) {
 	}
 	undecided := 0
 	for group, ops := range tr.registers {
-		switch verdict, _ := porcupine.CheckOperationsVerbose(registers(), ops, 10*time.Second); verdict {
+		switch result, _ := porcupine.CheckOperationsVerbose(registers(), ops, 10*time.Second); result {
 		case porcupine.Illegal:
 			tb.Errorf("registers of group %d have no serial order: %+v", group, ops)
 		case porcupine.Unknown:

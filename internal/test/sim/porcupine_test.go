@@ -169,9 +169,9 @@ func TestWholeKeyspaceIsLinearizable(t *testing.T) {
 			close(w.stop)
 			w.wg.Wait()
 		})
-		verdict, _ := porcupine.CheckOperationsVerbose(wholeKeyspace(), ops, time.Minute)
-		if verdict != porcupine.Ok {
-			t.Errorf("round %d: %v of %d calls", round, verdict, len(ops))
+		result, _ := porcupine.CheckOperationsVerbose(wholeKeyspace(), ops, time.Minute)
+		if result != porcupine.Ok {
+			t.Errorf("round %d: %v of %d calls", round, result, len(ops))
 		}
 	}
 }

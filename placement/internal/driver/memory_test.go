@@ -79,7 +79,7 @@ func TestLoadIsAveragedAndItsPeakKept(t *testing.T) {
 	watch(t, func(w *watched) {
 		w.state.Placement.DeadAfter, w.report.WritesPerSecond = 1e6, 600
 		c := w.after(31 * time.Second)
-		w.want("no verdict after half a window", !c.Shards[0].Measured && !c.Settled)
+		w.want("not measured after half a window", !c.Shards[0].Measured && !c.Settled)
 		w.report.WritesPerSecond = 0
 		c = w.after(30 * time.Second)
 		w.want("the average after a window", c.Shards[0].Measured && c.Settled && c.Shards[0].Load == 300)

@@ -63,7 +63,7 @@ func NewDetector(election time.Duration) *Detector {
 
 func (d *Detector) fresh(at time.Time) bool { return time.Since(at) < freshElections*d.election }
 
-// Latency returns the recent latency and the verdict.
+// Latency returns the recent latency and whether it counts as slow.
 func (d *Detector) Latency() reports.Latency {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -95,7 +95,7 @@ func (d *Detector) Comparing() bool {
 	return d.slowLatency != 0 || d.evidence >= d.election/2
 }
 
-// Observe takes one round's sample, and reports whether the verdict has changed.
+// Observe takes one round's sample, and reports whether the classification has changed.
 func (d *Detector) Observe(s Sample) (changed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -126,7 +126,7 @@ func (d *Detector) Observe(s Sample) (changed bool) {
 }
 
 func (d *Detector) recordLocked(sample time.Duration, suspicious bool) {
-	// The upper bound makes a verdict take three samples, so that one pause of the process is not enough.
+	// The upper bound makes a detection take three samples, so that one pause of the process is not enough.
 	weight := min(time.Since(d.sampled), sample+d.election/rounds, d.election*3/4)
 	if !suspicious {
 		weight = -weight

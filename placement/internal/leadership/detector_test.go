@@ -24,7 +24,7 @@ func observe(d *Detector, limit, own, second, third time.Duration, lagging bool)
 	return 0
 }
 
-func TestDiskVerdict(t *testing.T) {
+func TestDiskClassification(t *testing.T) {
 	for name, c := range map[string]struct {
 		own, second, third time.Duration
 		slow               bool

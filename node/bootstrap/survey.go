@@ -30,8 +30,8 @@ const (
 	objects
 )
 
-// verdict is the result of probing one listed peer.
-type verdict struct {
+// probeResult is the result of probing one listed peer.
+type probeResult struct {
 	peer   datadir.Member
 	stance stance
 	// held and checksAddresses are from the peer's peer.Membership.
@@ -46,8 +46,8 @@ type verdict struct {
 	failure    error
 }
 
-func anyOf(verdicts []verdict, s stance) bool {
-	return slices.ContainsFunc(verdicts, func(v verdict) bool { return v.stance == s })
+func anyOf(results []probeResult, s stance) bool {
+	return slices.ContainsFunc(results, func(r probeResult) bool { return r.stance == s })
 }
 
 // HasTwin reports whether the node at urls has this node's token and a cluster other than the given one.
@@ -69,18 +69,18 @@ func (g *Checker) probe(ctx context.Context, urls []string, cluster uint64) (fou
 	return found, err
 }
 
-// survey probes the peers concurrently. It waits for a verdict of each, unless one admits this node.
-func (g *Checker) survey(ctx context.Context) []verdict {
+// survey probes the peers concurrently. It waits for a result from each, unless one admits this node.
+func (g *Checker) survey(ctx context.Context) []probeResult {
 	ctx, cancel := context.WithCancel(ctx)
-	verdicts := make([]verdict, len(g.peers))
+	results := make([]probeResult, len(g.peers))
 	var pending, probing sync.WaitGroup
 	pending.Add(len(g.peers))
 	for i, m := range g.peers {
 		probing.Go(func() {
-			first := g.verdictOf(ctx, m)
+			first := g.examine(ctx, m)
 			pending.Done()
-			verdicts[i] = g.refresh(ctx, first)
-			if verdicts[i].stance == admits {
+			results[i] = g.refresh(ctx, first)
+			if results[i].stance == admits {
 				cancel()
 			}
 		})
@@ -88,74 +88,74 @@ func (g *Checker) survey(ctx context.Context) []verdict {
 	pending.Wait()
 	cancel()
 	probing.Wait()
-	return verdicts
+	return results
 }
 
-// refresh probes a peer again until it admits this node or objects, or ctx ends. It returns the latest verdict.
+// refresh probes a peer again until it admits this node or objects, or ctx ends. It returns the latest result.
 // A silent peer makes a round long, and the other peers may start or stop meanwhile.
-func (g *Checker) refresh(ctx context.Context, v verdict) verdict {
-	for v.stance != admits && v.stance != objects {
+func (g *Checker) refresh(ctx context.Context, r probeResult) probeResult {
+	for r.stance != admits && r.stance != objects {
 		if !timing.Sleep(ctx, longestPause) {
-			return v
+			return r
 		}
 		// A probe that the end of the round interrupts says nothing about the peer.
-		if next := g.verdictOf(ctx, v.peer); next.stance != abstains || ctx.Err() == nil {
-			v = next
+		if next := g.examine(ctx, r.peer); next.stance != abstains || ctx.Err() == nil {
+			r = next
 		}
 	}
-	return v
+	return r
 }
 
-// verdictOf returns the verdict of one peer.
-func (g *Checker) verdictOf(ctx context.Context, m datadir.Member) verdict {
+// examine probes one peer and determines its stance.
+func (g *Checker) examine(ctx context.Context, m datadir.Member) probeResult {
 	const (
 		foreign = "belongs to another cluster with the same token; "
 		// A peer without a cluster ID may be new, or may not have replayed its log yet.
 		sameList = "if that peer is new too, give all nodes the same --initial-cluster; otherwise, "
 	)
-	v := verdict{peer: m, stance: abstains}
+	r := probeResult{peer: m, stance: abstains}
 	found, err := g.probe(ctx, m.PeerURLs, peer.NoCluster)
-	v.hasCluster, v.failure = found.OtherCluster, err
+	r.hasCluster, r.failure = found.OtherCluster, err
 	if err != nil || found.Node == g.mesh.Node && !found.OtherCluster { // the address may lead back to this node
-		return v
+		return r
 	}
 	// Not m.ID: a member that joined has another ID than its URLs suggest.
 	hello, err := peer.Greet(ctx, g.mesh, m.PeerURLs, found.Node)
-	v.checksAddresses = hello.ChecksAddresses
+	r.checksAddresses = hello.ChecksAddresses
 	var refused *peer.RefusedError
 	switch otherList := err == nil && hello.Initial != 0 && hello.Initial != g.digest; {
 	case otherList && hello.Cluster == 0:
-		v.objection = g.objection(m, "has other initial members; "+sameList)
+		r.objection = g.objection(m, "has other initial members; "+sameList)
 	case otherList:
-		v.objection = g.objection(m, "has other initial members; if this node is one of them, start it with the original --initial-cluster; otherwise, ")
+		r.objection = g.objection(m, "has other initial members; if this node is one of them, start it with the original --initial-cluster; otherwise, ")
 	case err == nil && hello.Cluster != 0:
-		v.stance = admits
+		r.stance = admits
 	case err == nil && found.Node == m.ID:
-		v.stance, v.held, v.veto, v.clockAbove = agrees, hello.Held, hello.Veto, hello.ClockAbove
+		r.stance, r.held, r.veto, r.clockAbove = agrees, hello.Held, hello.Veto, hello.ClockAbove
 	case !errors.As(err, &refused):
 		if found.OtherCluster {
-			v.stance = undecided
+			r.stance = undecided
 		}
 	case refused.Kind == peer.RefusedAddress:
-		v.stance, v.failure = undecided, refused
+		r.stance, r.failure = undecided, refused
 	case refused.Kind == peer.RefusedRemoved:
-		v.objection = refused
+		r.objection = refused
 	case refused.Kind == peer.RefusedBarred:
-		v.objection = fmt.Errorf("%w: %w", ErrRefused, refused)
+		r.objection = fmt.Errorf("%w: %w", ErrRefused, refused)
 	case refused.Proved && !found.OtherCluster:
-		v.objection = g.objection(m, foreign+sameList)
+		r.objection = g.objection(m, foreign+sameList)
 	case refused.Proved:
-		v.objection = g.objection(m, foreign)
+		r.objection = g.objection(m, foreign)
 	case found.OtherCluster && !g.restored && g.publicToken: // the peer has replaced the public secret
-		v.objection = g.objection(m, foreign+"if this node was its member with another data directory, put that directory back, or else remove the member; ")
+		r.objection = g.objection(m, foreign+"if this node was its member with another data directory, put that directory back, or else remove the member; ")
 	case found.OtherCluster || !g.restored: // the token is the same, but the secret is not
-		v.objection = g.objection(m, foreign+"after a restore, stop all old nodes and restore every node from the same backup with the same flags; "+
+		r.objection = g.objection(m, foreign+"after a restore, stop all old nodes and restore every node from the same backup with the same flags; "+
 			"if that peer is new too, check that the tokens do not differ in a trailing newline; otherwise, ")
 	}
-	if v.objection != nil {
-		v.stance = objects
+	if r.objection != nil {
+		r.stance = objects
 	}
-	return v
+	return r
 }
 
 // objection returns the error for a peer of another cluster. The instructions for joining follow the reason.
