@@ -44,7 +44,7 @@ func TestLockCommandWithoutProc(t *testing.T) {
 	}
 }
 
-// Without a witness, Ctrl-C still reaches the command only once.
+// Without a canary, Ctrl-C still reaches the command only once.
 func TestLockCommandWithoutAShell(t *testing.T) {
 	t.Parallel()
 	if must(filepath.EvalSymlinks("/bin/sh")) == must(filepath.EvalSymlinks(must(exec.LookPath("bash")))) {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// witness is an oracle that confirms every claim, and that a test can block.
-type witness struct {
+// blockingOracle is an oracle that confirms every claim, and that a test can block.
+type blockingOracle struct {
 	counter
 
 	// asked is signaled after each allocation, whose response then waits until answer is closed. Both may be nil.
@@ -17,11 +17,11 @@ type witness struct {
 	claimed, prove chan struct{}
 }
 
-func newWitness() *witness {
-	return &witness{counter: counter{last: 1}, claimed: make(chan struct{}, 1), prove: make(chan struct{})}
+func newBlockingOracle() *blockingOracle {
+	return &blockingOracle{counter: counter{last: 1}, claimed: make(chan struct{}, 1), prove: make(chan struct{})}
 }
 
-func (o *witness) Ask(ctx context.Context, count int, by Leading) (Block, error) {
+func (o *blockingOracle) Ask(ctx context.Context, count int, by Leading) (Block, error) {
 	b, err := o.counter.Ask(ctx, count, by)
 	if o.asked != nil {
 		select {
@@ -33,7 +33,7 @@ func (o *witness) Ask(ctx context.Context, count int, by Leading) (Block, error)
 	return b, err
 }
 
-func (o *witness) CheckClaims(ctx context.Context, claims []Claim) (since Since, proved []bool, err error) {
+func (o *blockingOracle) CheckClaims(ctx context.Context, claims []Claim) (since Since, proved []bool, err error) {
 	o.claimed <- struct{}{}
 	select {
 	case <-o.prove:
@@ -56,7 +56,7 @@ func (nd *testNode) promiseTogether(ctx context.Context, rev int64) (index uint6
 // to the closed revision, even if the oracle breaks its contract and allocates one.
 func TestClaimHoldsNumbersBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		oracle := newWitness()
+		oracle := newBlockingOracle()
 		oracle.asked, oracle.answer = make(chan struct{}, 1), make(chan struct{})
 		c := makeCluster(t, 1, cluster{oracle: oracle})
 		defer c.close()
@@ -92,7 +92,7 @@ func TestClaimHoldsNumbersBack(t *testing.T) {
 func TestClaimOutlivesItsCaller(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			oracle := newWitness()
+			oracle := newBlockingOracle()
 			c := makeCluster(t, 1, cluster{oracle: oracle})
 			defer c.close()
 			nd, _ := c.leader(0)

@@ -114,17 +114,17 @@ func (w *treeWatchdog) close() {
 	}
 }
 
-// witness is a shell in the owner's process group that reports the signals that it receives.
-type witness struct {
+// canary is a shell in the owner's process group that reports the signals that it receives.
+type canary struct {
 	helper
 
-	// reports has 0 for each ping, and is closed when the witness has exited.
+	// reports has 0 for each ping, and is closed when the canary has exited.
 	reports chan syscall.Signal
 }
 
-// witnessScript prints the number of each signal, and 0 for each line of input. It exits at the end of its input.
+// canaryScript prints the number of each signal, and 0 for each line of input. It exits at the end of its input.
 // A signal makes read fail too, so the traps set a variable.
-func witnessScript() string {
+func canaryScript() string {
 	var script strings.Builder
 	for _, s := range watchdog.Relayed {
 		_, _ = fmt.Fprintf(&script, "trap 'echo %d; s=1' %[1]d; ", s)
@@ -132,16 +132,16 @@ func witnessScript() string {
 	return script.String() + `while s=; read -r line && echo 0 || [ "$s" ]; do :; done`
 }
 
-func startWitness() (*witness, error) {
+func startCanary() (*canary, error) {
 	h, err := startHelper(func(socket int) (int, error) {
-		// The arguments do not mention latchkey, so that pkill -f does not take the witness for the owner.
+		// The arguments do not mention latchkey, so that pkill -f does not take the canary for the owner.
 		fd := uintptr(socket)
-		return syscall.ForkExec(watchdog.Shell, []string{"sh", "-c", witnessScript()}, &syscall.ProcAttr{Files: []uintptr{fd, fd, fd}})
+		return syscall.ForkExec(watchdog.Shell, []string{"sh", "-c", canaryScript()}, &syscall.ProcAttr{Files: []uintptr{fd, fd, fd}})
 	})
 	if err != nil {
 		return nil, err
 	}
-	w := &witness{helper: h, reports: make(chan syscall.Signal)}
+	w := &canary{helper: h, reports: make(chan syscall.Signal)}
 	go func() {
 		defer close(w.reports)
 		for lines := bufio.NewScanner(h.socket); lines.Scan(); {
@@ -153,12 +153,12 @@ func startWitness() (*witness, error) {
 	return w, nil
 }
 
-func (w *witness) ping() {
+func (w *canary) ping() {
 	_ = w.socket.SetWriteDeadline(time.Now().Add(pollInterval))
 	_, _ = w.socket.WriteString("\n") // the wait for the reply is bounded
 }
 
-func (w *witness) close() {
+func (w *canary) close() {
 	w.end()
 	for range w.reports { // until the reader has returned
 	}

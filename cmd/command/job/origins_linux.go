@@ -11,13 +11,13 @@ import (
 const (
 	// senderTime is how long a sender may take to signal all processes of a service.
 	senderTime = 100 * time.Millisecond
-	// witnessTime bounds the wait for the witness's reply on a busy machine.
-	witnessTime = time.Second
+	// canaryTime bounds the wait for the canary's reply on a busy machine.
+	canaryTime = time.Second
 )
 
 // origins finds out which other processes have received a signal that the owner has received.
 type origins struct {
-	// ping asks the witness for a reply, which follows its reports of all earlier signals. It is nil without a witness.
+	// ping asks the canary for a reply, which follows its reports of all earlier signals. It is nil without a canary.
 	ping           func()
 	pings, replies int
 	// beforeStart has the signals that the watchdog has reported before the command's start.
@@ -28,10 +28,10 @@ type origins struct {
 
 // sighting merges the deliveries of one signal within senderTime.
 type sighting struct {
-	signal                   syscall.Signal
-	since                    time.Time
-	owner, witness, watchdog bool
-	// early is set if the witness's report has preceded its first reply.
+	signal                  syscall.Signal
+	since                   time.Time
+	owner, canary, watchdog bool
+	// early is set if the canary's report has preceded its first reply.
 	early bool
 	// ping is the number of the ping that ends the sighting, or 0 before that is sent.
 	ping int
@@ -41,11 +41,11 @@ type sighting struct {
 type decision struct {
 	signal syscall.Signal
 	order  watchdog.Kind
-	// unwitnessed is set if there was no witness.
-	unwitnessed bool
+	// noCanary is set if there was no canary.
+	noCanary bool
 }
 
-// watch begins to use a witness, after the command has started. A signal that the witness reports before its first reply
+// watch begins to use a canary, after the command has started. A signal that the canary reports before its first reply
 // can have preceded the command. The watchdog has then received it too, because it was still in the process group.
 func (o *origins) watch(ping func()) {
 	o.ping, o.pings = ping, 1
@@ -68,8 +68,8 @@ func (o *origins) fromOwner(s syscall.Signal, now time.Time) { o.expect(s, now).
 
 func (o *origins) fromWatchdog(s syscall.Signal, now time.Time) { o.expect(s, now).watchdog = true }
 
-// fromWitness takes a report, in which signal 0 is a reply to a ping. alive is false once the witness has exited.
-func (o *origins) fromWitness(s syscall.Signal, alive bool, now time.Time) {
+// fromCanary takes a report, in which signal 0 is a reply to a ping. alive is false once the canary has exited.
+func (o *origins) fromCanary(s syscall.Signal, alive bool, now time.Time) {
 	switch {
 	case !alive:
 		o.ping = nil
@@ -77,7 +77,7 @@ func (o *origins) fromWitness(s syscall.Signal, alive bool, now time.Time) {
 		o.replies++
 	default:
 		v := o.expect(s, now)
-		v.witness, v.early = true, v.early || o.replies == 0
+		v.canary, v.early = true, v.early || o.replies == 0
 	}
 }
 
@@ -94,7 +94,7 @@ func (o *origins) wake(now time.Time) <-chan time.Time {
 	}
 	wait := senderTime
 	if o.open[0].ping != 0 {
-		wait += witnessTime
+		wait += canaryTime
 	}
 	return time.After(o.open[0].since.Add(wait).Sub(now))
 }
@@ -103,14 +103,14 @@ func (o *origins) wake(now time.Time) <-chan time.Time {
 func (o *origins) decide(now time.Time) (decisions []decision) {
 	for ; !o.idle() && o.complete(o.open[0], now); o.open = o.open[1:] {
 		v := o.open[0]
-		d := decision{signal: v.signal, order: watchdog.RelayToAll, unwitnessed: o.ping == nil}
+		d := decision{signal: v.signal, order: watchdog.RelayToAll, noCanary: o.ping == nil}
 		switch {
 		case !v.owner:
 			continue
 		case v.early && (v.watchdog || slices.Contains(o.beforeStart, v.signal)): // a duplicate is better than a loss
-		case v.witness && v.watchdog:
+		case v.canary && v.watchdog:
 			d.order = watchdog.RelayToNone
-		case v.witness:
+		case v.canary:
 			d.order = watchdog.RelayOutsideGroup
 		}
 		decisions = append(decisions, d)
@@ -118,17 +118,17 @@ func (o *origins) decide(now time.Time) (decisions []decision) {
 	return decisions
 }
 
-// complete reports whether the helpers have had their time to report a signal. It pings the witness when that is due.
+// complete reports whether the helpers have had their time to report a signal. It pings the canary when that is due.
 func (o *origins) complete(v *sighting, now time.Time) bool {
 	switch {
 	case now.Sub(v.since) < senderTime:
 		return false
-	case o.ping == nil || v.witness:
+	case o.ping == nil || v.canary:
 		return true
 	case v.ping == 0:
 		o.pings++
-		v.ping, v.since = o.pings, now.Add(-senderTime) // the witness gets all of its time, even if the owner is late
+		v.ping, v.since = o.pings, now.Add(-senderTime) // the canary gets all of its time, even if the owner is late
 		o.ping()
 	}
-	return o.replies >= v.ping || now.Sub(v.since) >= senderTime+witnessTime
+	return o.replies >= v.ping || now.Sub(v.since) >= senderTime+canaryTime
 }

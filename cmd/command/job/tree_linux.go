@@ -27,7 +27,7 @@ type tree struct {
 	Options
 
 	watchdog *treeWatchdog
-	witness  *witness
+	canary   *canary
 	// inherited has the children that the process had before the job, such as those of a shell's process substitution.
 	inherited  map[int]bool
 	left       func() time.Duration
@@ -75,12 +75,12 @@ func (j *tree) startHelpers() (err error) {
 			return err
 		}
 	}
-	if j.witness != nil && !j.witness.healthy() {
-		j.witness.close()
-		j.witness = nil
+	if j.canary != nil && !j.canary.healthy() {
+		j.canary.close()
+		j.canary = nil
 	}
-	if j.witness == nil {
-		j.witness, _ = startWitness() // a container may have no shell
+	if j.canary == nil {
+		j.canary, _ = startCanary() // a container may have no shell
 	}
 	return nil
 }
@@ -88,8 +88,8 @@ func (j *tree) startHelpers() (err error) {
 // Close implements Job.
 func (j *tree) Close() {
 	j.supervisor.Wait()
-	if j.witness != nil {
-		j.witness.close()
+	if j.canary != nil {
+		j.canary.close()
 	}
 	if j.watchdog != nil {
 		j.watchdog.close()
@@ -172,10 +172,10 @@ func (j *tree) stop(order watchdog.Kind) {
 
 // supervise returns when the job has ended.
 func (j *tree) supervise(ctx context.Context, signals <-chan os.Signal) {
-	var witnessed <-chan syscall.Signal
-	if j.witness != nil {
-		witnessed = j.witness.reports
-		j.origins.watch(j.witness.ping)
+	var canaryReports <-chan syscall.Signal
+	if j.canary != nil {
+		canaryReports = j.canary.reports
+		j.origins.watch(j.canary.ping)
 	}
 	cancelled := ctx.Done()
 	tick := time.NewTicker(pollInterval)
@@ -195,11 +195,11 @@ func (j *tree) supervise(ctx context.Context, signals <-chan os.Signal) {
 			if cause, ok := errors.AsType[Interrupted](context.Cause(ctx)); ok && !j.received[cause.Signal] {
 				j.receive(cause.Signal)
 			}
-		case s, ok := <-witnessed:
+		case s, ok := <-canaryReports:
 			if !ok {
-				witnessed = nil
+				canaryReports = nil
 			}
-			j.origins.fromWitness(s, ok, time.Now())
+			j.origins.fromCanary(s, ok, time.Now())
 		case m, ok := <-j.watchdog.reports:
 			if !ok {
 				j.killAdopted()
@@ -254,8 +254,8 @@ func (j *tree) reap() {
 			return
 		}
 		j.watchdog.changed(pid, status)
-		if j.witness != nil {
-			j.witness.changed(pid, status)
+		if j.canary != nil {
+			j.canary.changed(pid, status)
 		}
 		if !status.Stopped() {
 			delete(j.inherited, pid)
@@ -266,8 +266,8 @@ func (j *tree) reap() {
 // killAdopted kills the job after the death of the watchdog, whose children the owner has adopted.
 func (j *tree) killAdopted() {
 	j.watchdog.end()
-	if j.witness != nil {
-		j.witness.end()
+	if j.canary != nil {
+		j.canary.end()
 	}
 	for {
 		j.reap()

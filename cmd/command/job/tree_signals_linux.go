@@ -30,7 +30,7 @@ func (j *tree) receive(s syscall.Signal) {
 }
 
 func (j *tree) relay(d decision) {
-	if d.unwitnessed && fromTerminal(d.signal) {
+	if d.noCanary && fromTerminal(d.signal) {
 		d.order = watchdog.RelayOutsideGroup
 	}
 	j.watchdog.send(watchdog.Message{Kind: d.order, Value: int64(d.signal)})

@@ -171,11 +171,11 @@ func TestSalvageAfterALostCheckpoint(t *testing.T) {
 	}
 }
 
-func TestDamagedWitnessIsReplaced(t *testing.T) {
+func TestDamagedMarkerIsReplaced(t *testing.T) {
 	for name, change := range damages {
 		t.Run(name, func(t *testing.T) {
 			fs, entries := killedLog(t)
-			damage(t, fs, fs.PathJoin(testDir, witnessName), change)
+			damage(t, fs, fs.PathJoin(testDir, markerName), change)
 			l := open(t, fs)
 			if got := l.Contiguous(1, 1, 0); got != entries {
 				t.Errorf("%d of %d entries", got, entries)
@@ -183,16 +183,16 @@ func TestDamagedWitnessIsReplaced(t *testing.T) {
 			l.closeFiles()
 			damage(t, fs, l.last().path, damages["missing"])
 			if _, err := Open(Options{FS: fs, Dir: testDir}); !errors.Is(err, ErrDamaged) {
-				t.Errorf("the new witness missed a lost segment: %v", err)
+				t.Errorf("the new marker missed a lost segment: %v", err)
 			}
 		})
 	}
 }
 
-// An earlier release ignores the witness, which then lags by whole segments.
-func TestStaleWitnessAndTornWrite(t *testing.T) {
+// An earlier release ignores the marker, which then lags by whole segments.
+func TestStaleMarkerAndTornWrite(t *testing.T) {
 	fs := vfs.NewMem()
-	l, path := open(t, fs), fs.PathJoin(testDir, witnessName)
+	l, path := open(t, fs), fs.PathJoin(testDir, markerName)
 	appendEntries(t, l, 1, 2)
 	stale := readFile(t, fs, path)
 	appendEntries(t, l, 3, 32)

@@ -35,7 +35,7 @@
 //   - Its segment is sealed.
 //   - The synced field of a later frame points past it. That field is the offset up to which the
 //     segment had been fsynced when the later frame was built.
-//   - The witness file (witness.go) points past it. The witness also exposes a newest segment that
+//   - The sync marker (marker.go) points past it. The marker also exposes a newest segment that
 //     is missing or unreadable.
 //
 // With such evidence the log is damaged, and Open fails. Each start begins a new segment, so that

@@ -88,11 +88,11 @@ func (p *powerCut) cut() {
 	p.left = -1
 	const sector = 512
 	paths := func() []string {
-		witness := p.fs.PathJoin(testDir, witnessName)
-		if _, err := p.fs.Stat(witness); err != nil {
+		marker := p.fs.PathJoin(testDir, markerName)
+		if _, err := p.fs.Stat(marker); err != nil {
 			return files(p.t, p.fs)
 		}
-		return append(files(p.t, p.fs), witness)
+		return append(files(p.t, p.fs), marker)
 	}
 	now := make(map[string][]byte)
 	for _, path := range paths() {
@@ -260,7 +260,7 @@ func survived(t *testing.T, l *Log, allowed ...map[member]*kept) map[member]*kep
 	return nil
 }
 
-// Without the witness, a flipped bit in fsynced data is damage anywhere but in the last frame.
+// Without the marker, a flipped bit in fsynced data is damage anywhere but in the last frame.
 func TestDamageIsToldFromTornTail(t *testing.T) {
 	n := testenv.Seed(t)
 	m := newModel(n)

@@ -124,4 +124,4 @@ func (l *Log) removeFiles(numbers []uint64) error {
 	return nil
 }
 
-func (l *Log) closeFiles() error { return errors.Join(closeAll(l.segments), l.witness.close()) }
+func (l *Log) closeFiles() error { return errors.Join(closeAll(l.segments), l.marker.close()) }

@@ -12,8 +12,8 @@ func (l *Log) Probe() error {
 	s := l.last()
 	synced := s.synced
 	l.mu.Unlock()
-	if err := l.witness.record(s, synced); err != nil {
+	if err := l.marker.record(s, synced); err != nil {
 		return err
 	}
-	return l.witness.sync()
+	return l.marker.sync()
 }

@@ -47,11 +47,11 @@ func (l *Log) recover(numbers []uint64) error {
 	if len(numbers) > 0 {
 		l.number = numbers[0]
 	}
-	witnessed, err := l.opts.readWitness()
+	point, err := l.opts.readMarker()
 	if err != nil {
 		return err
 	}
-	newest, err := l.newest(numbers, witnessed)
+	newest, err := l.newest(numbers, point)
 	if err != nil || newest.segment == nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (l *Log) recover(numbers []uint64) error {
 	if err := l.replay(newest, 0, bounds); err != nil {
 		return err
 	}
-	if err := l.tolerate(witnessed.checkEnd(newest.segment)); err != nil {
+	if err := l.tolerate(point.checkEnd(newest.segment)); err != nil {
 		return err
 	}
 	if id, _ := identify(newest.data, newest.end, newest.number); id == newest.id {
@@ -82,7 +82,7 @@ func (l *Log) recover(numbers []uint64) error {
 
 // newest returns the newest segment whose first frame is intact. The result's segment is nil if
 // there is none.
-func (l *Log) newest(numbers []uint64, w witnessed) (c content, err error) {
+func (l *Log) newest(numbers []uint64, point syncPoint) (c content, err error) {
 	var torn []string
 	for _, number := range numbers {
 		if c, err = l.read(number); err != nil {
@@ -99,7 +99,7 @@ func (l *Log) newest(numbers []uint64, w witnessed) (c content, err error) {
 		}
 		torn, c = append(torn, c.path), content{}
 	}
-	err = w.checkBegun(l.opts, c.segment)
+	err = point.checkBegun(l.opts, c.segment)
 	if err == nil && c.segment == nil && l.opts.Made {
 		err = noSegment(l.opts.Dir, torn)
 	}

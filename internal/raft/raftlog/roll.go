@@ -63,7 +63,7 @@ func (l *Log) rollLocked() error {
 		s.end, s.unsynced = s.synced, nil
 	}
 	l.segments = append(kept, next)
-	if err := l.witness.begin(l.opts, next); err != nil {
+	if err := l.marker.begin(l.opts, next); err != nil {
 		return errors.Join(err, closeAll(dropped))
 	}
 	return l.remove(dropped)

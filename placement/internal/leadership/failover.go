@@ -145,20 +145,20 @@ func (e *Elector) inquire(ctx context.Context, node uint64) {
 	groups := e.groupsLedBy(node)
 	others := slices.Compact(slices.Sorted(slices.Values(slices.Concat(groups...))))
 	others = slices.DeleteFunc(others, func(n uint64) bool { return n == e.c.Self || n == node })
-	// witnesses receives each node that misses the leader, and 0 for any other result.
-	witnesses := make(chan uint64, len(others))
+	// missedBy receives each node that misses the leader, and 0 for any other result.
+	missedBy := make(chan uint64, len(others))
 	for _, n := range others {
 		go func() {
 			if missed, err := e.c.Misses(ctx, n, node); !missed || err != nil {
 				n = 0
 			}
-			witnesses <- n
+			missedBy <- n
 		}()
 	}
 	agreed := map[uint64]bool{e.c.Self: true}
 	confirmed := func(voters []uint64) bool { return Majority(voters, func(n uint64) bool { return agreed[n] }) }
 	for range others {
-		agreed[<-witnesses] = true
+		agreed[<-missedBy] = true
 		if slices.ContainsFunc(groups, confirmed) {
 			if e.Misses(node) { // a message may have arrived meanwhile
 				e.Lost(node)
