@@ -35,7 +35,7 @@ def test_step_down_and_close(server, client, name):
         first.wait_leader()
 
 
-def test_closed_standby_leaves_the_queue(server, client, name):
+def test_closed_waiting_candidate_leaves_the_queue(server, client, name):
     with client.lock(name):
         client.elect(name, ttl=600).close()
         with client.elect(name, ttl=600):
@@ -114,11 +114,11 @@ def test_asyncio(server, name):
                 await candidate.step_down()
                 assert changes.get_nowait() is None
                 assert await changes.get() == candidate.token > first
-                standby = client.elect(name, ttl=600)
-                assert await standby.wait_leader(0.01) is None
+                waiter = client.elect(name, ttl=600)
+                assert await waiter.wait_leader(0.01) is None
             assert changes.get_nowait() is None
-            assert await standby.wait_leader()
-            await standby.close()
+            assert await waiter.wait_leader()
+            await waiter.close()
         assert (server.tokens(name), asyncio.all_tasks()) == ([], {asyncio.current_task()})
 
     asyncio.run(main())

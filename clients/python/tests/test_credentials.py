@@ -120,7 +120,7 @@ def test_invalid_arguments(guarded):
             latchkey.AsyncClient(guarded.address, credentials=credentials)
 
 
-def test_leader_and_standby_outlast_a_late_secret(guarded, client, callback, name):
+def test_leader_and_waiting_candidate_outlast_a_late_secret(guarded, client, callback, name):
     grants = []
     with ThreadPoolExecutor() as pool, client:
         work = lambda grant: (grants.append(grant), grant.wait_lost())  # noqa: E731

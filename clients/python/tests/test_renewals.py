@@ -1,4 +1,4 @@
-"""Renewals that are due together share a request, and a standby keeps its connections."""
+"""Renewals that are due together share a request, and a waiting candidate keeps its connections."""
 
 import asyncio
 
@@ -106,7 +106,7 @@ def test_batch_reports_a_force_release_to_one_holder(server, endpoint, name, fas
         assert all(grant.held for grant in others)
 
 
-def test_standby_keeps_its_connection_and_position(server, proxy, client, name, patient, monkeypatch):
+def test_candidate_keeps_its_connection_and_position(server, proxy, client, name, patient, monkeypatch):
     monkeypatch.setattr(_election, "FIRST_POLL", 0.05)
     monkeypatch.setattr(_election, "POLL", 0.05)
     monkeypatch.setattr("latchkey._renewer.RENEWER_DELAY", PATIENCE)

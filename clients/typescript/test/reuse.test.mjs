@@ -188,14 +188,14 @@ test("a candidate keeps its position and its connection from one request to the 
   unlessStalled(async (name) => {
     const proxy = await server.recorder();
     proxy.intercept = ({ call, body, forward }) => (call === "acquire" ? forward(JSON.stringify({ ...body, block_time_ms: 20 })) : undefined);
-    let standby;
+    let leading;
     const queued = await new Client({ endpoints: server.address }).lead(name, { ttlMs }, async () => {
-      standby = new Client({ endpoints: proxy.endpoints }).lead(name, { ttlMs, value: "" }, ({ token }) => token);
+      leading = new Client({ endpoints: proxy.endpoints }).lead(name, { ttlMs, value: "" }, ({ token }) => token);
       await server.awaitWaiters(name, 1);
       const [waiter] = (await server.queue(name)).waiters;
       await eventually(() => proxy.sent("acquire").length > 3);
       return BigInt(waiter.fencing_token);
     });
-    assert.equal(await standby, queued);
+    assert.equal(await leading, queued);
     assert.equal(new Set(proxy.requests.map(({ port }) => port)).size, 1);
   }));

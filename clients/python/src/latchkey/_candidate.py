@@ -220,7 +220,7 @@ class Candidate(BaseCandidate):
                 return token
 
     def step_down(self) -> bool:
-        """Resign, and campaign again at the end of the queue. A standby keeps its position.
+        """Resign, and campaign again at the end of the queue. A waiting candidate keeps its position.
 
         The resignation waits for `on_change(None)` to return. So does this call, unless the callback makes
         it. After one TTL it returns False, and the candidate resigns whenever the callback returns.

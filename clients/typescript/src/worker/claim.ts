@@ -63,7 +63,7 @@ export function skipsRenewal({ renewed, ttl }: Session): true | undefined {
 }
 
 /** Recognizes a grant to a session, or a refusal. */
-export function isVerdict(body: Json, session: Session): boolean {
+export function isGrantOrRefusal(body: Json, session: Session): boolean {
   if (body.acquired === true) return body.session_id === session.id && asInt64(body.fencing_token) > 0n;
   return body.acquired === false && body.error_code === "not_acquired";
 }

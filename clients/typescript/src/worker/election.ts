@@ -3,7 +3,7 @@
 import type { WantedTerm } from "../messages.js";
 import { labelOf } from "../names.js";
 import { FIRST_REFRESH, REFRESH_INTERVAL, type Call } from "./call.js";
-import { isVerdict, removed, renewalOf, skipsRenewal, type Acquired, type Claim, type Wait } from "./claim.js";
+import { isGrantOrRefusal, removed, renewalOf, skipsRenewal, type Acquired, type Claim, type Wait } from "./claim.js";
 import type { Response } from "./cluster.js";
 import { isGone } from "./responses.js";
 import { earlier, now } from "./time.js";
@@ -33,7 +33,7 @@ export function electionClaim({ name, ttlMs = 10_000, value }: WantedTerm): Clai
         block_time_ms: Math.max(0, Math.floor(blocksUntil - now())),
         skip_renewal: skipsRenewal(session),
       }),
-      accepts: (body) => isVerdict(body, session),
+      accepts: (body) => isGrantOrRefusal(body, session),
       blocksUntil,
     };
     try {

@@ -4,7 +4,7 @@ import type { WantedLock } from "../messages.js";
 import { holderName, labelOf } from "../names.js";
 import { MAX_DURATION } from "../options.js";
 import type { Call } from "./call.js";
-import { isVerdict, removed, renewalOf, skipsRenewal, type Acquired, type Claim, type Wait } from "./claim.js";
+import { isGrantOrRefusal, removed, renewalOf, skipsRenewal, type Acquired, type Claim, type Wait } from "./claim.js";
 import type { Response } from "./cluster.js";
 import { hasCode, isGone } from "./responses.js";
 import { now, type Limit } from "./time.js";
@@ -31,7 +31,7 @@ export function lockClaim(wanted: WantedLock): Claim {
         if (sole) wait.attempts++;
         return request(wait);
       },
-      accepts: (body) => isVerdict(body, session),
+      accepts: (body) => isGrantOrRefusal(body, session),
       blocksUntil: deadline > now() ? deadline : undefined,
       refreshes: true,
       isFarBack: () => transport.crowds.isFarBack(name, call),

@@ -72,7 +72,7 @@ public final class Candidate implements AutoCloseable {
 
     /**
      * Stops leading at once, and does not block. After the callback has returned from the end of the term, the
-     * candidate resigns and joins the end of the queue. A standby keeps its position.
+     * candidate resigns and joins the end of the queue. A waiting candidate keeps its position.
      */
     public void stepDown() {
         Grant current = term;

@@ -50,10 +50,10 @@ final class Release {
 
     private CompletableFuture<Void> released(Response response) {
         if (!response.body().path("held").asBoolean(true)) {
-            session.verdict.fire(() -> session.lost(Reason.TAKEN, Session.TAKEN));
+            session.releaseOutcome.fire(() -> session.lost(Reason.TAKEN, Session.TAKEN));
         } else if (response.sessionGone() && Clock.now() < session.renewer.expiry()) {
             // Any later, the lease may have expired after the work, because its renewals have stopped.
-            session.verdict.fire(() -> session.renewer.leaseGone(response.code()));
+            session.releaseOutcome.fire(() -> session.renewer.leaseGone(response.code()));
         }
         doubtful |= response.retried() || !response.body().path("held").booleanValue();
         return keepOrClose();

@@ -50,7 +50,7 @@ final class Session {
     /** Fires when the release has succeeded or was given up, or an unrevoked lease has expired. */
     final Signal closed = new Signal();
     /** Fires with a loss that only the release has found, or else when the holder stops waiting for the release. */
-    final Signal verdict = new Signal();
+    final Signal releaseOutcome = new Signal();
 
     /** The names whose queue entries are known to be gone. */
     private final Set<String> taken = ConcurrentHashMap.newKeySet();
@@ -83,7 +83,7 @@ final class Session {
         renewer = new Renewer(this, transport, lease.renewed());
         release = new Release(this, sessions);
         closed.add(() -> {
-            verdict.fire(released);
+            releaseOutcome.fire(released);
             if (check != null) {
                 check.cancel(false);
             }
@@ -168,8 +168,8 @@ final class Session {
 
     /** Returns the loss that only the release has found, or null. Call it after the wait for the release. */
     LockLostException lateLoss() {
-        verdict.fire(released);
-        return verdict.firedWith(released) ? null : LockLostException.from(verdict.exception());
+        releaseOutcome.fire(released);
+        return releaseOutcome.firedWith(released) ? null : LockLostException.from(releaseOutcome.exception());
     }
 
     LockLostException lost(Reason reason, String detail) {
@@ -308,7 +308,7 @@ final class Session {
     }
 
     private void reportEnd(Duration held) {
-        Signal result = !wasLost() && received && release.request != null ? verdict : outcome;
+        Signal result = !wasLost() && received && release.request != null ? releaseOutcome : outcome;
         result.add(() -> {
             if (result.firedWith(released)) {
                 report((listener, name) -> listener.released(name, held));

@@ -54,7 +54,7 @@ class CauseTest extends WithServer {
     }
 
     @Test
-    void standby() throws Exception {
+    void waitingCandidate() throws Exception {
         client.lock(name, LONG);
         BlockingQueue<Throwable> failures = new LinkedBlockingQueue<>();
         LatchkeyListener listener = new LatchkeyListener() {

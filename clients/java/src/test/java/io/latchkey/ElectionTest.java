@@ -80,16 +80,16 @@ class ElectionTest extends WithServer {
     }
 
     @Test
-    void standbyPollsOnOneConnectionAndKeepsItsPosition() throws Exception {
+    void waitingCandidatePollsOnOneConnectionAndKeepsItsPosition() throws Exception {
         Grant leader = client.lock(name, LONG);
         try (Link link = new Link(server.port);
                 LatchkeyClient own = LatchkeyClient.builder(link.address).refresh(50 * Clock.MILLISECOND).build()) {
-            Job<Long> standby = Job.start(() -> own.lead(name, "", TTL, Grant::token));
+            Job<Long> waiter = Job.start(() -> own.lead(name, "", TTL, Grant::token));
             long token = server.awaitWaiters(name, 1).get(0);
             eventually(() -> link.acquires.get() > 10);
             assertTrue(link.dials.get() < 5, link.dials + " connections");
             leader.close();
-            assertEquals(token, standby.get());
+            assertEquals(token, waiter.get());
             assertEquals(Set.of("sessions", "acquire", "close"), Set.copyOf(link.takeCalls()));
         }
     }
