@@ -9,7 +9,7 @@ import pytest
 from conftest import PATIENCE, eventually, run_program
 
 import latchkey
-from latchkey import _acquisition, _idle, _keys, _lifetime, _renewer, _trial
+from latchkey import _acquisition, _idle, _keys, _lifetime, _renewer, _reuse_check
 from latchkey._claim import SessionId, Span
 from latchkey._idle import IdleSession, IdleSessions
 from latchkey._responses import ACQUIRE, CLOSE_SESSION, OPEN_SESSION, RELEASE, RENEW_SESSION, VALIDATE
@@ -21,7 +21,7 @@ OUTAGE = 502, {}
 @pytest.fixture
 def quiet(monkeypatch, no_renewals):
     """Keeps a slow machine from adding requests."""
-    for constant in "_pacing.MIN_PATIENCE", "_waiting.FIRST_REFRESH", "_trial.READ_DELAY":
+    for constant in "_pacing.MIN_PATIENCE", "_waiting.FIRST_REFRESH", "_reuse_check.READ_DELAY":
         monkeypatch.setattr("latchkey." + constant, PATIENCE)
 
 
@@ -161,7 +161,7 @@ def test_release_reports_a_force_release(server, endpoint, warm, name, retried):
 
 def test_holder_notices_a_force_release_in_the_first_part_of_the_ttl(server, warm, name, monkeypatch):
     monkeypatch.setattr(_renewer, "MAX_RENEWAL_INTERVAL", 0.02)
-    monkeypatch.setattr(_renewer, "TRIAL_DELAY", 1)
+    monkeypatch.setattr(_renewer, "REUSE_DELAY", 1)
     grant = warm.acquire(name, ttl=TTL)
     server.force_release(name, grant.token)
     assert grant.wait_lost(PATIENCE)
@@ -193,10 +193,10 @@ def test_cancelled_waiter_closes_the_session(server, client, name):
 
 
 def test_waiter_reads_the_lock_before_it_may_renew(server, endpoint, client, warm, name, monkeypatch):
-    monkeypatch.setattr(_trial, "READ_DELAY", 0)
-    monkeypatch.setattr(_trial, "READ_INTERVAL", 0.01)
+    monkeypatch.setattr(_reuse_check, "READ_DELAY", 0)
+    monkeypatch.setattr(_reuse_check, "READ_INTERVAL", 0.01)
     monkeypatch.setattr(_renewer, "MAX_RENEWAL_INTERVAL", 0.01)
-    monkeypatch.setattr(_renewer, "TRIAL_DELAY", 1)
+    monkeypatch.setattr(_renewer, "REUSE_DELAY", 1)
     with ThreadPoolExecutor() as pool:
         with client.lock(name):
             waiting = pool.submit(cycle, warm, name)

@@ -9,8 +9,8 @@ from ._idle import IdleSession, IdleSessions
 from ._lifetime import SAFE_SHARE, clock
 from ._renewer import Renewer
 from ._responses import SESSION_BUSY, SESSION_NOT_FOUND, Json
+from ._reuse_check import SessionEnded
 from ._transport import Transport
-from ._trial import SessionEnded
 
 # The share of its TTL after a renewal in which an acquire need not renew the session.
 FRESH = 0.01
@@ -43,14 +43,14 @@ class Acquisition:
 
     async def _reuse(self, idle: IdleSession) -> Tokens:
         await self._transport.await_turn()
-        trial = self._renewer.adopt(idle)
+        check = self._renewer.adopt(idle)
         try:
-            with trial:
+            with check:
                 return await self._acquire(idle.session, self._transport.pacing.latency)
         except LockLost as error:
-            if not trial.passed and error.code == SESSION_NOT_FOUND:
+            if not check.passed and error.code == SESSION_NOT_FOUND:
                 raise SessionEnded(may_exist=False) from None
-            if not trial.passed and clock() >= idle.renewed + idle.ttl * SAFE_SHARE:
+            if not check.passed and clock() >= idle.renewed + idle.ttl * SAFE_SHARE:
                 raise SessionEnded(may_exist=True) from None
             raise
 

@@ -16,8 +16,8 @@ from ._lifetime import SAFE_SHARE, Lifetime, Pauses, clock
 from ._pacing import MAX_RETRY_PAUSE, Lease, earlier
 from ._reasons import LEASE_GONE, TAKEN, UNDIAGNOSED
 from ._responses import CLOSE_SESSION, OPEN_SESSION, RENEW_SESSION, SESSION_NOT_FOUND, Json
+from ._reuse_check import ReuseCheck, SessionEnded
 from ._transport import Transport
-from ._trial import SessionEnded, Trial
 
 # After a quarter of the TTL and an outage of 55%, 15% remain for a renewal to get through.
 RENEWALS_PER_TTL = 4
@@ -26,7 +26,7 @@ MAX_RENEWAL_INTERVAL = 4.0
 # The age of a lease, in seconds, at which it gets a task that renews it. No renewal is due so soon.
 RENEWER_DELAY = 0.1
 # The share of its TTL for which a reused session is not renewed, so that the acquire can find a stray entry.
-TRIAL_DELAY = 0.05
+REUSE_DELAY = 0.05
 # Seconds for which the notice of a loss waits for its cause, and the most that a high latency adds.
 DIAGNOSIS_TIMEOUT = 0.25
 MAX_DIAGNOSIS_LATENCY = 0.5
@@ -52,7 +52,7 @@ class Renewer:
         self.pauses = Pauses()
         self.renewed = 0.0  # when the last successful renewal was sent
         self._granted_at = self._adopted_at = 0.0
-        self._trial: Trial | None = None  # the lifetimes of a reused session begin after it
+        self._reuse_check: ReuseCheck | None = None  # the lifetimes of a reused session begin after it
         self._tasks: list[Deferred] = []
         self._renewed: dict[str, float] = {}  # when the last renewal of each remaining name was sent
         self._healthy_at = clock()  # when the lease was last extended; earlier failures explain no loss
@@ -63,13 +63,13 @@ class Renewer:
         return clock() < (self._adopted_at + self.ttl if self.lease.until == math.inf else self.lease.until)
 
     def granted(self, sent: float) -> None:
-        """Record the time from which the lease counts after a grant. It ends a trial."""
-        on_trial = self._trial is not None
-        if on_trial and clock() >= sent + self.ttl * SAFE_SHARE:
+        """Record the time from which the lease counts after a grant. It ends the reuse check."""
+        checking = self._reuse_check is not None
+        if checking and clock() >= sent + self.ttl * SAFE_SHARE:
             raise SessionEnded(may_exist=True)
-        if on_trial or sent > self.renewed:
+        if checking or sent > self.renewed:
             self._record(self.claim.names[0], sent)
-        if on_trial:  # the first renewal may be too late for a holder
+        if checking:  # the first renewal may be too late for a holder
             self.stop()
             self._start(self.claim.names[0], RENEWER_DELAY)
 
@@ -82,7 +82,7 @@ class Renewer:
 
     def stop(self) -> None:
         """Cancel the renewals."""
-        self._trial = None
+        self._reuse_check = None
         while self._tasks:
             self._tasks.pop().cancel()
 
@@ -126,17 +126,17 @@ class Renewer:
         self._start(self.claim.names[0], response.sent + RENEWER_DELAY - clock())
         return self.session, clock() - response.sent
 
-    def adopt(self, idle: IdleSession) -> Trial:
+    def adopt(self, idle: IdleSession) -> ReuseCheck:
         """Take over an idle session. The caller must acquire in the context of the result."""
         name, self._adopted_at = self.claim.names[0], clock()
         self.session, self.ttl, self.renewed = idle
         self._renewed[name] = idle.renewed
-        self._trial = Trial(self._transport, idle, name)
+        self._reuse_check = ReuseCheck(self._transport, idle, name)
         # The grant renews the session, so in an overload an early renewal would only add to the load.
         remaining = idle.renewed + self.ttl * SAFE_SHARE - self._adopted_at
         due = earlier(min(remaining / 3, self.ttl / RENEWALS_PER_TTL))
-        self._start(name, max(due, self.ttl * TRIAL_DELAY))
-        return self._trial
+        self._start(name, max(due, self.ttl * REUSE_DELAY))
+        return self._reuse_check
 
     async def close(self, rank: Rank, lift: bool = False) -> None:
         """Close the session. With `lift`, also end its minimum holds."""
@@ -148,9 +148,9 @@ class Renewer:
 
     def _record(self, name: str, sent: float) -> None:
         """Any renewal extends the lease, but the holder relies on the oldest of its locks."""
-        if self._trial is not None:
-            self._trial.succeed()
-            self._trial = None
+        if self._reuse_check is not None:
+            self._reuse_check.succeed()
+            self._reuse_check = None
         self._renewed[name], self.renewed = max(sent, self._renewed.get(name, sent)), max(sent, self.renewed)
         before = self.lifetime.until
         self.lease.renewed(sent, self.ttl)
@@ -179,7 +179,7 @@ class Renewer:
         self._tasks.append(Deferred(self._transport.engine, delay, lambda: self._renew(session, name)))
 
     async def _renew(self, session: SessionId, name: str) -> None:
-        if self._trial is None:
+        if self._reuse_check is None:
             await self._await_renewal(self._renewed[name])
         while True:
             sent = self._renewed[name]
@@ -204,8 +204,8 @@ class Renewer:
 
     async def _lose(self, session: SessionId, name: str, error: LockLost) -> None:
         """Tell the holder to stop. Its other locks are renewed until it releases them."""
-        if self._trial is not None:
-            return self._trial.fail(SessionEnded(may_exist=False))
+        if self._reuse_check is not None:
+            return self._reuse_check.fail(SessionEnded(may_exist=False))
         reason = await self._diagnose(session, error)
         if self.lease.remaining():
             self.loss_code = error.code

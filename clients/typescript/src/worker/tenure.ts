@@ -5,9 +5,9 @@ import type { Call } from "./call.js";
 import type { Acquired, Claim, Wait } from "./claim.js";
 import { Lease } from "./lease.js";
 import { post, postGrant } from "./parent.js";
-import { DISTRUSTED, Probation } from "./probation.js";
 import { singleRenewal } from "./renewals.js";
 import { hasCode, isGone } from "./responses.js";
+import { DISTRUSTED, ReuseCheck } from "./reuse-check.js";
 import type { Services } from "./services.js";
 import type { Session } from "./sessions.js";
 import { Alarm, now, type Limit } from "./time.js";
@@ -45,7 +45,7 @@ export type Restart = "busy" | "ended" | "unanswered";
 export class Tenure {
   readonly #lease: Lease;
   readonly #wait: Wait;
-  readonly #probation: Probation | undefined;
+  readonly #reuseCheck: ReuseCheck | undefined;
   /** Whether an acquire may have been sent. */
   #asked = false;
   /** Whether the application has called the function. It is known after `finished`. */
@@ -62,8 +62,8 @@ export class Tenure {
     const { transport } = services;
     const signal = new Aborter();
     this.#lease = new Lease(services, session, opening !== undefined, claim.label, () => this.#reportLoss());
-    this.#probation = opening && new Probation(transport, claim, this.#lease, opening, (error) => signal.abort(error));
-    this.#wait = { transport, session, signal, sole, isInitial: () => this.#onProbation, attempts: 0 };
+    this.#reuseCheck = opening && new ReuseCheck(transport, claim, this.#lease, opening, (error) => signal.abort(error));
+    this.#wait = { transport, session, signal, sole, isInitial: () => this.#awaitsReuseCheck, attempts: 0 };
   }
 
   /** Returns when the session is idle or closed. It throws if the claim was not acquired, was lost, or cannot be confirmed. */
@@ -90,8 +90,8 @@ export class Tenure {
   }
 
   /** Whether the session is reused, and the cluster has served no request of this call. */
-  get #onProbation(): boolean {
-    return this.#probation?.passed === false;
+  get #awaitsReuseCheck(): boolean {
+    return this.#reuseCheck?.passed === false;
   }
 
   async #acquire(): Promise<Acquired> {
@@ -106,12 +106,12 @@ export class Tenure {
       this.#asked = true;
       waiting = Alarm.after(PROMPT_GRANT + 2 * transport.cluster.latency, caller.leaveGate);
       const acquired = await this.claim.acquire(this.#wait);
-      this.#probation?.onGrant();
+      this.#reuseCheck?.onGrant();
       await transport.cluster.trust.require(session, signal); // a second cluster may have appeared during the wait
       return acquired;
     } finally {
       waiting?.cancel();
-      this.#probation?.stop();
+      this.#reuseCheck?.stop();
       caller.signal.removeListener(abort);
       caller.leaveGate();
     }
@@ -121,9 +121,9 @@ export class Tenure {
     const lease = this.#lease;
     if (lease.entry || this.caller.signal.aborted) return undefined;
     if (this.#wait.sole && hasCode(error, "session_busy")) return "busy";
-    if (!this.#probation || lease.hasRenewed) return undefined;
+    if (!this.#reuseCheck || lease.hasRenewed) return undefined;
     if (hasCode(error, "session_not_found")) return "ended";
-    if (lease.lost || error === DISTRUSTED) return this.#onProbation ? "unanswered" : "ended";
+    if (lease.lost || error === DISTRUSTED) return this.#awaitsReuseCheck ? "unanswered" : "ended";
     return undefined;
   }
 
@@ -214,7 +214,7 @@ export class Tenure {
 
     const outage = failure instanceof UnavailableError || (failure instanceof LockLostError && failure.reason !== "taken");
     const { patience } = transport.cluster;
-    if (!this.#onProbation) {
+    if (!this.#awaitsReuseCheck) {
       // After an outage has failed the call, its caller does not wait for a second timeout.
       await releases.release(release, outage ? patience : transport.timeout);
     } else if (outage || failure instanceof PermissionDeniedError || failure === DISTRUSTED) {

@@ -16,7 +16,7 @@ final class Sessions {
     /** Fires when the client starts to close. */
     final Signal closing = new Signal();
     final Transport transport;
-    final Unconfirmed unconfirmed;
+    final ReuseCheck reuseCheck;
 
     private final Set<Session> open = new HashSet<>();
     /** Invariant: they belong to the trusted cluster, or name none. */
@@ -27,10 +27,10 @@ final class Sessions {
 
     Sessions(Transport transport) {
         this.transport = transport;
-        unconfirmed = new Unconfirmed(transport);
+        reuseCheck = new ReuseCheck(transport);
         transport.clusters.onDistrust = () -> {
             idle.clear();
-            unconfirmed.restart();
+            reuseCheck.restart();
         };
     }
 

@@ -14,7 +14,7 @@ export const DISTRUSTED = new Error("the session's cluster is no longer trusted"
  * Opening a session would have found a frozen node, an outage or a replaced cluster. An acquire cannot, because its silence
  * may mean that the lock is busy. So if the acquire is overdue, a read of the lock takes the place of that request.
  */
-export class Probation {
+export class ReuseCheck {
   #hasRead = false;
   /** When the read in flight was started. */
   #readingSince: number | undefined;

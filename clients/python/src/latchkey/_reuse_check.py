@@ -33,7 +33,7 @@ class SessionEnded(Exception):
         self.may_exist = may_exist  # whether the cluster may still have the session
 
 
-class Trial:
+class ReuseCheck:
     """Interrupts its context with SessionEnded, or with the error that opening a session would raise."""
 
     def __init__(self, transport: Transport, idle: IdleSession, name: str) -> None:

@@ -9,13 +9,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 
 /**
- * The calls on reused sessions that have had no response yet. It is used on the loop.
+ * Checks the calls on reused sessions that have had no response yet. It is used on the loop.
  *
  * <p>The request that opens a session also finds an outage, a frozen node, wrong credentials and a restored cluster. A
  * blocking acquire finds none of them, because it retries without a limit and its silence is normal. So a call first
  * tries its lock without blocking. Only if that lock was busy recently, it blocks at once, and a read confirms it.
  */
-final class Unconfirmed {
+final class ReuseCheck {
     private static final int MAX_CONTENDED = 1024;
     /** How long a lock counts as contended after a call has found it busy. */
     private static final long MEMORY = 60 * Clock.SECOND;
@@ -25,7 +25,7 @@ final class Unconfirmed {
     /** The time at which each lock was found busy, oldest first. */
     private final Map<String, Long> contended = new LinkedHashMap<>();
 
-    Unconfirmed(Transport transport) {
+    ReuseCheck(Transport transport) {
         this.transport = transport;
     }
 
