@@ -6,7 +6,16 @@ import (
 	"strings"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
+	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
+
+// errorJSON is an error response. Field names an invalid request field, and Deadlock lists a wait-for cycle.
+type errorJSON struct {
+	Error    string             `json:"error"`
+	Code     apierr.Code        `json:"error_code"`
+	Field    string             `json:"field,omitempty"`
+	Deadlock []lockjson.Waiting `json:"deadlock,omitempty"`
+}
 
 // writeError sends an error response.
 func (e *Endpoint) writeError(w http.ResponseWriter, err error) {
@@ -30,7 +39,11 @@ func (e *Endpoint) writeError(w http.ResponseWriter, err error) {
 
 // errorOf builds every error body. err is a gRPC status or an apierr.RejectionError.
 func errorOf(err error) errorJSON {
-	return errorJSON{Error: apierr.Explained(err), Code: apierr.CodeOf(err), Field: apierr.FieldOf(err), Deadlock: deadlockJSONOf(apierr.DeadlockOf(err))}
+	body := errorJSON{Error: apierr.Explained(err), Code: apierr.CodeOf(err), Field: apierr.FieldOf(err)}
+	for _, client := range apierr.DeadlockOf(err).GetCycle() {
+		body.Deadlock = append(body.Deadlock, lockjson.WaitingOf(client))
+	}
+	return body
 }
 
 // Reject responds to a request that reaches no handler: with JSON under /api/v1, and elsewhere in plain text as etcd does.

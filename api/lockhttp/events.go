@@ -76,7 +76,7 @@ func watchFrom(r *http.Request) (int64, error) {
 // sendEvents sends the events of a revision.
 func sendEvents(w http.ResponseWriter, name string, resp *latchkeyv1.WatchResponse) error {
 	for _, ev := range resp.GetEvents() {
-		event := lockjson.EventOf(name, resp.GetRevision(), ev)
+		event := lockjson.EventOf(ev, name, resp.GetRevision())
 		if err := writeEvent(w, event.Event, event); err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ type Endpoint struct {
 	// Request and Response are values of the body types. Request is nil if the route takes no body.
 	Request, Response any
 	// serve handles a request; name is the lock name in the path. With an error, the other results are ignored. A status of
-	// 0 means that serve has sent the response itself.
+	// 0 means that serve has sent the response itself. A response that is a pointer saves the encoder a copy.
 	serve func(w http.ResponseWriter, r *http.Request, name string) (status int, response any, err error)
 	// code returns the HTTP status for an error. nil stands for apierr.HTTPStatus.
 	code func(error) int
@@ -58,17 +58,17 @@ type Endpoint struct {
 func New(conn grpc.ClientConnInterface, failed func(context.Context, http.Header)) *Handler {
 	h := &Handler{calls: latchkeyv1.NewLocksClient(conn), expiry: latchkeyv1.NewExpiriesClient(conn), failed: failed}
 	h.Endpoints = []Endpoint{
-		posted("locks/acquire", acquiredJSON{}, h.acquire),
-		posted("locks/renew", renewedJSON{}, h.renew),
-		posted("locks/release", releasedJSON{}, h.release),
-		posted("locks/validate", validatedJSON{}, h.validate),
-		posted("locks/force-release", forceReleasedJSON{}, h.forceRelease),
-		posted("sessions", sessionJSON{}, h.openSession),
-		posted("sessions/renew", sessionJSON{}, h.renewSession),
-		posted("sessions/close", closedJSON{}, h.closeSession),
+		posted("locks/acquire", lockjson.Acquired{}, h.acquire),
+		posted("locks/renew", lockjson.Renewed{}, h.renew),
+		posted("locks/release", lockjson.Released{}, h.release),
+		posted("locks/validate", lockjson.Validated{}, h.validate),
+		posted("locks/force-release", lockjson.ForceReleased{}, h.forceRelease),
+		posted("sessions", lockjson.Session{}, h.openSession),
+		posted("sessions/renew", lockjson.Session{}, h.renewSession),
+		posted("sessions/close", lockjson.Closed{}, h.closeSession),
 		posted("sessions/renewals", renewalResultsJSON{}, h.renewMany),
-		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values"}, Response: listJSON{}, serve: h.list},
-		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit"}, Response: expiriesJSON{}, serve: h.expiries},
+		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values"}, Response: lockjson.List{}, serve: h.list},
+		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit"}, Response: lockjson.Expiries{}, serve: h.expiries},
 		{Method: http.MethodGet, Path: watchPath, query: []string{"from"}, Response: lockjson.Event{}, serve: h.watch},
 		{Method: http.MethodGet, Path: lockPath, query: []string{"details"}, Response: lockjson.Lock{}, serve: h.get},
 	}

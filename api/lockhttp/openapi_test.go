@@ -116,7 +116,7 @@ func TestOpenAPI(t *testing.T) {
 				t.Errorf("%s: 409 is of %d forms", e.Path, len(forms))
 				continue
 			}
-			d.match(t, e.Path+" 409", conflict.Schema.OneOf[0], reflect.TypeFor[notAcquiredJSON](), used)
+			d.match(t, e.Path+" 409", conflict.Schema.OneOf[0], reflect.TypeFor[lockjson.NotAcquired](), used)
 		}
 		if op.Responses["default"].Ref != "#/components/responses/Failed" {
 			t.Errorf("%s: errors are %v", e.Path, op.Responses["default"])
@@ -142,7 +142,7 @@ func TestOpenAPI(t *testing.T) {
 	var events []string
 	for kind := range latchkeyv1.LockEvent_Kind_name {
 		if kind != 0 {
-			events = append(events, lockjson.EventOf("", 0, &latchkeyv1.LockEvent{Kind: latchkeyv1.LockEvent_Kind(kind)}).Event)
+			events = append(events, lockjson.EventOf(&latchkeyv1.LockEvent{Kind: latchkeyv1.LockEvent_Kind(kind)}, "", 0).Event)
 		}
 	}
 	if got := d.Components.Schemas["Event"].Properties["event"].Enum; !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(events))) {

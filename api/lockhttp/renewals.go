@@ -74,7 +74,7 @@ func (h *Handler) renewOne(ctx context.Context, r *renewalJSON) renewalResultJSO
 	var err error
 	switch {
 	case r.SessionID == "":
-		_, body, err = h.renew(ctx, &renewJSON{LockKey: r.LockKey, ClientID: r.ClientID, FencingToken: r.FencingToken})
+		_, body, err = h.renew(ctx, &renewJSON{LockKey: r.LockKey, ClientId: r.ClientID, FencingToken: r.FencingToken})
 	case *r == renewalJSON{SessionID: r.SessionID}:
 		_, body, err = h.renewSession(ctx, &sessionIDJSON{r.SessionID})
 	default:

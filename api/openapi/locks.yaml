@@ -367,260 +367,6 @@ components:
         A tenant quota returns 429 for its write rate, and 507 for its other limits.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
   schemas:
-    Acquire:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string, maxLength: 1024}
-        keys: {type: array, maxItems: 64, items: {type: string}, description: Several locks instead of lock_key.}
-        client_id: {type: string, maxLength: 256, description: 'A random ID for one thread of work, which releases nothing while it waits. Requests with the same ID share the lock.'}
-        holder_name: {type: string, maxLength: 256, description: 'Tells operators where the request comes from. It has no effect on locking.'}
-        request_id: {type: string, maxLength: 256, description: 'Makes the request idempotent within its client_id or session.'}
-        lease_time_ms: {type: integer, format: int64, minimum: 1}
-        session_id: {type: string, description: A session instead of lease_time_ms.}
-        block_time_ms: {type: integer, format: int64, minimum: 0, default: 0}
-        mode: {type: string, enum: [exclusive, shared]}
-        permits: {type: integer, format: int32, minimum: 1}
-        of: {type: integer, format: int32, minimum: 1}
-        lock_delay_ms: {type: integer, format: int64, minimum: 0, default: 0}
-        hold_at_least_ms: {type: integer, format: int64, minimum: 0, default: 0}
-        defer_minimum: {type: boolean, default: false}
-        keep_position: {type: boolean, default: false}
-        skip_renewal: {type: boolean, default: false}
-        sole_lock: {type: boolean, default: false, description: 'Fails as session_busy if the session has another lock, or is on another shard.'}
-        candidate_value: {type: string, description: 'Campaigns in an election with this value. The entry stays queued until it is released or its session ends.'}
-        metadata: {type: string, maxLength: 4096}
-    Grant:
-      type: object
-      properties:
-        lock_key: {type: string}
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        session_id: {type: string}
-        lease_time_ms: {type: integer, format: int64}
-        expires_at_epoch_ms: {type: integer, format: int64}
-        holds: {type: integer, format: int32}
-        request_id: {type: string, description: Identifies this hold for an idempotent release.}
-        hold_at_least_ms: {type: integer, format: int64, description: The minimum hold that this grant has started.}
-    Acquired:
-      type: object
-      description: The fields of one Grant, or grants if the request had keys.
-      properties:
-        acquired: {type: boolean}
-        lock_key: {type: string}
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        session_id: {type: string}
-        lease_time_ms: {type: integer, format: int64}
-        expires_at_epoch_ms: {type: integer, format: int64}
-        holds: {type: integer, format: int32}
-        grants: {type: array, items: {$ref: '#/components/schemas/Grant'}}
-        revision: {type: integer, format: int64}
-        request_id: {type: string, description: Identifies this hold for an idempotent release.}
-        hold_at_least_ms: {type: integer, format: int64, description: The minimum hold that this grant has started.}
-    NotAcquired:
-      type: object
-      properties:
-        acquired: {type: boolean}
-        error_code: {type: string, enum: [not_acquired]}
-        lock_key: {type: string}
-        client_id: {type: string}
-        position: {type: integer, format: int32, description: 'The number of entries ahead of the caller, including holders.'}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'The oldest holders, at most ten.'}
-        holder_count: {type: integer, format: int32, description: The number of all holders.}
-        revision: {type: integer, format: int64}
-        delayed_ms: {type: integer, format: int64}
-        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
-        minimum_hold: {type: boolean}
-    Place:
-      type: object
-      properties:
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        session_id: {type: string}
-        mode: {type: string, enum: [exclusive, shared]}
-        permits: {type: integer, format: int32}
-        of: {type: integer, format: int32}
-        holds: {type: integer, format: int32}
-        since_epoch_ms: {type: integer, format: int64}
-        waited_ms: {type: integer, format: int64}
-        remaining_ms: {type: integer, format: int64}
-        minimum_remaining_ms: {type: integer, format: int64}
-        metadata: {type: string}
-        key: {type: string}
-        holder_name: {type: string}
-        value: {type: string, description: "The start of an election candidate's value. Only with details or values."}
-        held_ms: {type: integer, format: int64, description: 'How long a holder has had the lock. Only with details, and if the node knows.'}
-    Expiries:
-      type: object
-      properties:
-        expiries: {type: array, items: {$ref: '#/components/schemas/Expiry'}}
-        more: {type: boolean, description: Older expiries were left out.}
-        silent_nodes: {type: integer, format: int32, description: 'The nodes that did not respond, whose expiries may be missing.'}
-        complete_ms: {type: integer, format: int64, description: 'Older expiries may be missing, because a node has restarted or run out of room.'}
-    Expiry:
-      type: object
-      description: A holder as of its expiry. The fields from client_id on are those of a Place.
-      properties:
-        lock_key: {type: string}
-        age_ms: {type: integer, format: int64, description: The time since the expiry.}
-        revision: {type: integer, format: int64}
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        session_id: {type: string}
-        mode: {type: string, enum: [exclusive, shared]}
-        permits: {type: integer, format: int32}
-        of: {type: integer, format: int32}
-        holds: {type: integer, format: int32}
-        since_epoch_ms: {type: integer, format: int64}
-        waited_ms: {type: integer, format: int64}
-        remaining_ms: {type: integer, format: int64}
-        minimum_remaining_ms: {type: integer, format: int64}
-        metadata: {type: string}
-        key: {type: string}
-        holder_name: {type: string}
-        value: {type: string}
-        held_ms: {type: integer, format: int64}
-    Renew:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string}
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        extend_time_ms: {type: integer, format: int64, minimum: 1}
-    Renewed:
-      type: object
-      properties:
-        renewed: {type: boolean}
-        lease_time_ms: {type: integer, format: int64}
-        new_expires_at: {type: integer, format: int64}
-        session_id: {type: string, description: The lock's lease. A change of the TTL can replace it.}
-    Release:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string}
-        client_id: {type: string}
-        fencing_token: {type: integer, format: int64}
-        request_id: {type: string}
-        session_id: {type: string, description: "The lock's session, if that had a span. It asks whether the lock was still held."}
-    Released:
-      type: object
-      properties:
-        released: {type: boolean}
-        holds: {type: integer, format: int32, description: The holds that remain.}
-        held: {type: boolean, description: 'Whether the lock was held until this release or an earlier attempt of it. Only with session_id.'}
-    ForceReleased:
-      type: object
-      properties:
-        released: {type: boolean}
-    Validate:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string}
-        fencing_token: {type: integer, format: int64}
-    Validated:
-      type: object
-      properties:
-        valid: {type: boolean}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'At most ten holders: that of the token, if it is valid, and the oldest others. With the token 1, all holders.'}
-        holder_count: {type: integer, format: int32, description: The number of all holders.}
-    ForceRelease:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string}
-        fencing_token: {type: integer, format: int64}
-        reason: {type: string, maxLength: 4096}
-    Lock:
-      type: object
-      properties:
-        lock_key: {type: string}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
-        waiters: {type: array, items: {$ref: '#/components/schemas/Place'}}
-        delayed_ms: {type: integer, format: int64}
-        revision: {type: integer, format: int64}
-        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
-        minimum_hold: {type: boolean}
-    List:
-      type: object
-      properties:
-        locks: {type: array, items: {$ref: '#/components/schemas/Listed'}}
-        cursor: {type: string}
-        revision: {type: integer, format: int64}
-    Listed:
-      type: object
-      properties:
-        lock_key: {type: string}
-        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'The oldest holders, at most ten. If there are more, the holder parameter selects among them.'}
-        holder_count: {type: integer, format: int32, description: The number of all holders.}
-        waiters: {type: integer, format: int32}
-        delayed_token: {type: integer, format: int64, description: The former holder whose lock delay or minimum hold is running. Force-release with this token lifts both.}
-        minimum_hold: {type: boolean}
-    Event:
-      type: object
-      properties:
-        event: {type: string, enum: [queued, granted, released, expired, ended, left]}
-        lock_key: {type: string}
-        revision: {type: integer, format: int64}
-        client_id: {type: string}
-        holder_name: {type: string}
-        value: {type: string, description: Never set in an event.}
-        held_ms: {type: integer, format: int64, description: Never set in an event.}
-        fencing_token: {type: integer, format: int64}
-        session_id: {type: string}
-        mode: {type: string, enum: [exclusive, shared]}
-        permits: {type: integer, format: int32}
-        of: {type: integer, format: int32}
-        holds: {type: integer, format: int32}
-        since_epoch_ms: {type: integer, format: int64}
-        waited_ms: {type: integer, format: int64}
-        remaining_ms: {type: integer, format: int64}
-        minimum_remaining_ms: {type: integer, format: int64}
-        metadata: {type: string}
-        key: {type: string}
-        reason: {type: string}
-        age_ms: {type: integer, format: int64}
-    OpenSession:
-      type: object
-      additionalProperties: false
-      properties:
-        client_id: {type: string}
-        ttl_ms: {type: integer, format: int64, minimum: 1}
-        lock_key: {type: string, description: Places the session on the shard of this lock. It can still hold any lock.}
-    SessionID:
-      type: object
-      additionalProperties: false
-      properties:
-        session_id: {type: string}
-    Session:
-      type: object
-      properties:
-        session_id: {type: string}
-        client_id: {type: string}
-        ttl_ms: {type: integer, format: int64}
-        expires_at_epoch_ms: {type: integer, format: int64}
-        span: {$ref: '#/components/schemas/Span'}
-    Span:
-      type: object
-      description: A new session can be reused for the locks whose name and a slash lie from start up to but excluding end. An empty end is unbounded.
-      properties:
-        start: {type: string, contentEncoding: base64}
-        end: {type: string, contentEncoding: base64}
-    CloseSession:
-      type: object
-      additionalProperties: false
-      properties:
-        session_id: {type: string}
-        lift: {type: array, maxItems: 64, items: {$ref: '#/components/schemas/Lift'}, description: The locks whose minimum holds end too.}
-    Lift:
-      type: object
-      additionalProperties: false
-      properties:
-        lock_key: {type: string}
-        after_token: {type: integer, format: int64, default: 0, description: Spares the minimum holds of the grants up to this token.}
     Renewals:
       type: object
       additionalProperties: false
@@ -645,10 +391,6 @@ components:
       properties:
         status: {type: integer, format: int32}
         body: {oneOf: [{$ref: '#/components/schemas/Session'}, {$ref: '#/components/schemas/Renewed'}, {$ref: '#/components/schemas/Error'}]}
-    Closed:
-      type: object
-      properties:
-        closed: {type: boolean}
     Split:
       type: object
       additionalProperties: false
@@ -941,12 +683,276 @@ components:
           items: {$ref: '#/components/schemas/Waiting'}
           description: >-
             The wait-for cycle, starting with the caller. Each client waits for the next, and the last for the caller.
-    Waiting:
+    # The rest is generated from api/latchkey/v1/locks.proto: go generate ./api/latchkey/v1
+    Acquire:
       type: object
-      description: Fields about locks that the caller may not read are omitted.
+      additionalProperties: false
+      properties:
+        lock_key: {type: string, maxLength: 1024, description: lock_key is the lock's name. Set either it or keys.}
+        keys: {type: array, items: {type: string}, maxItems: 64, description: 'keys names up to 64 locks to acquire, all or none.'}
+        mode: {type: string, enum: [exclusive, shared], description: mode is exclusive by default. Omit it for a semaphore.}
+        permits: {type: integer, format: int32, minimum: 1, description: permits is the number of permits to take from a semaphore.}
+        of: {type: integer, format: int32, minimum: 1, description: of is the semaphore's capacity.}
+        client_id: {type: string, maxLength: 256, description: 'client_id is a random ID for one thread of work, which releases nothing while it waits. Acquires with the same client_id share the lock, and take part in deadlock detection. If it is empty, the request is a client of its own.'}
+        request_id: {type: string, maxLength: 256, description: 'request_id makes the request idempotent within its client_id or session: a retry at any node gets the same hold. The server generates one if it is empty.'}
+        lease_time_ms: {type: integer, format: int64, minimum: 1, description: lease_time_ms is how long the lock lasts without a renewal. It is rounded up to whole seconds and to the server's minimum TTL.}
+        session_id: {type: string, description: session_id attaches the lock to a session instead of a lease of its own.}
+        block_time_ms: {type: integer, format: int64, minimum: 0, default: 0, description: block_time_ms is the longest wait. 0 makes the request a try-lock.}
+        lock_delay_ms: {type: integer, format: int64, minimum: 0, default: 0, description: lock_delay_ms keeps the lock unavailable for this long if its lease ends without a release.}
+        metadata: {type: string, maxLength: 4096, description: metadata is stored with the queue entry.}
+        keep_position: {type: boolean, default: false, description: 'keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a timeout, an overload or an expired login. Without a retry, the entry is removed after five seconds. It requires request_id, and client_id or session_id.'}
+        skip_renewal: {type: boolean, default: false, description: 'skip_renewal grants a free lock without renewing its session, which saves a round trip. Such a grant has no lease_time_ms or expires_at_epoch_ms, and is valid only as long as the client''s own last renewal guarantees. It requires session_id.'}
+        hold_at_least_ms: {type: integer, format: int64, minimum: 0, default: 0, description: 'hold_at_least_ms keeps the lock unavailable for this long after the grant, however the holder ends.'}
+        defer_minimum: {type: boolean, default: false, description: 'defer_minimum only reserves hold_at_least_ms. A retry without it starts the minimum. It requires request_id, and client_id or session_id.'}
+        holder_name: {type: string, maxLength: 256, description: 'holder_name tells operators where the request comes from, such as "HOST:PID". Unlike client_id, it has no effect on locking, so requests may share it.'}
+        sole_lock: {type: boolean, default: false, description: 'sole_lock lets a client reuse a session that has a span. The request fails as session_busy (FailedPrecondition) if the session has another queue entry, or is not on the lock''s shard. It requires session_id and request_id, and excludes keys, hold_at_least_ms and candidate_value.'}
+        candidate_value: {type: string, description: 'candidate_value campaigns in an election of etcd''s recipes, with this value. The entry stays queued until it is released or its session ends, even if the call fails. It requires session_id, and excludes keys, client_id, a shared mode, permits, metadata and hold_at_least_ms.'}
+    Renew:
+      type: object
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+        extend_time_ms: {type: integer, format: int64, minimum: 1, description: 'extend_time_ms is the new TTL, counted from now. Omit it to keep the current TTL. It must not exceed the TTL of a session.'}
+    Release:
+      type: object
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+        request_id: {type: string, description: 'request_id selects the hold to release. If it is empty, the newest hold is released.'}
+        session_id: {type: string, description: 'session_id asks whether the lock was still held. It is the lock''s session, which must have had a span.'}
+    Validate:
+      type: object
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        fencing_token: {type: integer, format: int64, description: 'fencing_token is the token to check. Pass 1, which no holder has, to list all holders.'}
+    ForceRelease:
+      type: object
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        fencing_token: {type: integer, format: int64}
+        reason: {type: string, maxLength: 4096}
+    OpenSession:
+      type: object
+      additionalProperties: false
+      properties:
+        client_id: {type: string, description: client_id is not stored. Each acquire names its own client.}
+        ttl_ms: {type: integer, format: int64, minimum: 1}
+        lock_key: {type: string, description: 'lock_key, if set, places the session on the shard of that lock, which makes acquiring it cheaper. The session can still hold any lock.'}
+    SessionID:
+      type: object
+      additionalProperties: false
+      properties:
+        session_id: {type: string}
+    CloseSession:
+      type: object
+      additionalProperties: false
+      properties:
+        session_id: {type: string}
+        lift: {type: array, items: {$ref: '#/components/schemas/Lift'}, maxItems: 64, description: lift names up to 64 locks whose acquires have failed. The call also ends their minimum holds.}
+    Lift:
+      type: object
+      description: Lift selects the minimum holds that a session has started on one lock.
+      additionalProperties: false
+      properties:
+        lock_key: {type: string}
+        after_token: {type: integer, format: int64, default: 0, description: 'after_token spares the grants up to this token, which the program has received.'}
+    Grant:
+      type: object
+      description: Grant is an acquired lock.
+      properties:
+        lock_key: {type: string}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+        session_id: {type: string, description: 'session_id is the lock''s lease: the request''s session or the lock''s own lease.'}
+        lease_time_ms: {type: integer, format: int64, description: lease_time_ms is the TTL of that lease.}
+        expires_at_epoch_ms: {type: integer, format: int64, description: 'expires_at_epoch_ms is the earliest expiry without a renewal, on the server''s clock. It is informational.'}
+        holds: {type: integer, format: int32, description: holds is the reentrancy count.}
+        request_id: {type: string, description: request_id identifies this hold. Send it with the release to make that idempotent.}
+        hold_at_least_ms: {type: integer, format: int64, description: 'hold_at_least_ms is the minimum hold that this grant has started, or 0.'}
+    Place:
+      type: object
+      description: 'Place is a queue entry: a holder or a waiter.'
       properties:
         client_id: {type: string}
-        lock_key: {type: string, description: The lock that the client waits for.}
+        holder_name: {type: string}
         fencing_token: {type: integer, format: int64}
-        since_epoch_ms: {type: integer, format: int64}
-        waited_ms: {type: integer, format: int64}
+        session_id: {type: string}
+        mode: {type: string, enum: [exclusive, shared]}
+        permits: {type: integer, format: int32}
+        of: {type: integer, format: int32}
+        holds: {type: integer, format: int32}
+        since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
+        waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
+        minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
+        metadata: {type: string}
+        value: {type: string, description: 'value is the start of a value that etcd''s API wrote, such as an election candidate''s. It is set only with details, or with values in a list.'}
+        key: {type: string, description: key is the entry's key in the store.}
+    Acquired:
+      type: object
+      description: The fields of one Grant, or grants if the request had keys.
+      properties:
+        acquired: {type: boolean}
+        lock_key: {type: string}
+        client_id: {type: string}
+        fencing_token: {type: integer, format: int64}
+        session_id: {type: string, description: 'session_id is the lock''s lease: the request''s session or the lock''s own lease.'}
+        lease_time_ms: {type: integer, format: int64, description: lease_time_ms is the TTL of that lease.}
+        expires_at_epoch_ms: {type: integer, format: int64, description: 'expires_at_epoch_ms is the earliest expiry without a renewal, on the server''s clock. It is informational.'}
+        holds: {type: integer, format: int32, description: holds is the reentrancy count.}
+        request_id: {type: string, description: request_id identifies this hold. Send it with the release to make that idempotent.}
+        hold_at_least_ms: {type: integer, format: int64, description: 'hold_at_least_ms is the minimum hold that this grant has started, or 0.'}
+        grants: {type: array, items: {$ref: '#/components/schemas/Grant'}, description: 'grants has one element per requested lock, sorted by name. It is empty unless acquired is true.'}
+        revision: {type: integer, format: int64, description: revision is the store revision that the response describes.}
+    NotAcquired:
+      type: object
+      description: The lock was not acquired within block_time_ms.
+      properties:
+        acquired: {type: boolean}
+        error_code: {type: string, enum: [not_acquired]}
+        lock_key: {type: string, description: lock_key is the unavailable lock.}
+        client_id: {type: string}
+        position: {type: integer, format: int32, description: 'position is the number of entries ahead of the caller, including holders.'}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'holders are the oldest holders, at most ten.'}
+        holder_count: {type: integer, format: int32, description: holder_count is the number of all holders.}
+        revision: {type: integer, format: int64, description: revision is the store revision that the response describes.}
+        delayed_ms: {type: integer, format: int64, description: 'delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended, in whole seconds.'}
+        delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
+        minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+    Waiting:
+      type: object
+      description: WaitingClient is a client in a deadlock. If the caller may not read its lock, only client_id is set. That is empty too if the caller may not read the previous lock of the cycle either.
+      properties:
+        client_id: {type: string}
+        lock_key: {type: string, description: lock_key is the lock that the client waits for.}
+        fencing_token: {type: integer, format: int64, description: fencing_token identifies its queue entry.}
+        since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of its request on the receiving node's clock.}
+        waited_ms: {type: integer, format: int64, description: waited_ms is the time since its request.}
+    Renewed:
+      type: object
+      properties:
+        renewed: {type: boolean}
+        lease_time_ms: {type: integer, format: int64}
+        new_expires_at: {type: integer, format: int64}
+        session_id: {type: string, description: session_id is the lock's lease. A change of the TTL can replace it.}
+    Released:
+      type: object
+      properties:
+        released: {type: boolean}
+        holds: {type: integer, format: int32, description: holds is the number of holds that remain. At 0 the client no longer holds the lock.}
+        held: {type: boolean, description: held is set if the request has session_id. It says whether the lock was held until this release or an earlier attempt of it.}
+    ForceReleased:
+      type: object
+      properties:
+        released: {type: boolean}
+    Validated:
+      type: object
+      properties:
+        valid: {type: boolean}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'holders has at most ten holders: that of the token, if it is valid, and the oldest others. With the token 1, it has all holders.'}
+        holder_count: {type: integer, format: int32, description: holder_count is the number of all holders.}
+    Lock:
+      type: object
+      properties:
+        lock_key: {type: string}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}}
+        waiters: {type: array, items: {$ref: '#/components/schemas/Place'}, description: waiters are in queue order.}
+        delayed_ms: {type: integer, format: int64, description: 'delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended, in whole seconds.'}
+        revision: {type: integer, format: int64}
+        delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
+        minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+    List:
+      type: object
+      properties:
+        locks: {type: array, items: {$ref: '#/components/schemas/Listed'}}
+        cursor: {type: string, description: cursor is empty on the last page.}
+        revision: {type: integer, format: int64}
+    Listed:
+      type: object
+      properties:
+        lock_key: {type: string}
+        holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'holders are the oldest holders, at most ten. If there are more, the request''s holder selects among them.'}
+        holder_count: {type: integer, format: int32, description: holder_count is the number of all holders.}
+        waiters: {type: integer, format: int32}
+        delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
+        minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+    Expiries:
+      type: object
+      properties:
+        expiries: {type: array, items: {$ref: '#/components/schemas/Expiry'}}
+        more: {type: boolean, description: more is set if older expiries were left out.}
+        silent_nodes: {type: integer, format: int32, description: 'silent_nodes counts the nodes that did not respond, whose expiries may be missing.'}
+        complete_ms: {type: integer, format: int64, description: 'Expiries that are older than complete_ms may be missing, because a node has restarted or run out of room.'}
+    Expiry:
+      type: object
+      description: A holder as of its expiry. The fields from client_id on are those of a Place.
+      properties:
+        lock_key: {type: string}
+        age_ms: {type: integer, format: int64, description: age_ms is the time since the expiry.}
+        revision: {type: integer, format: int64, description: revision deleted the entry.}
+        client_id: {type: string}
+        holder_name: {type: string}
+        fencing_token: {type: integer, format: int64}
+        session_id: {type: string}
+        mode: {type: string, enum: [exclusive, shared]}
+        permits: {type: integer, format: int32}
+        of: {type: integer, format: int32}
+        holds: {type: integer, format: int32}
+        since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
+        waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
+        minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
+        metadata: {type: string}
+        value: {type: string, description: 'value is the start of a value that etcd''s API wrote, such as an election candidate''s. It is set only with details, or with values in a list.'}
+        key: {type: string, description: key is the entry's key in the store.}
+    Event:
+      type: object
+      description: A change to a lock's queue, with the fields of a Place. value and held_ms are never set.
+      properties:
+        event: {type: string, enum: [queued, granted, released, expired, left, ended]}
+        lock_key: {type: string}
+        revision: {type: integer, format: int64}
+        client_id: {type: string}
+        holder_name: {type: string}
+        fencing_token: {type: integer, format: int64}
+        session_id: {type: string}
+        mode: {type: string, enum: [exclusive, shared]}
+        permits: {type: integer, format: int32}
+        of: {type: integer, format: int32}
+        holds: {type: integer, format: int32}
+        since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
+        waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
+        minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
+        metadata: {type: string}
+        value: {type: string, description: 'value is the start of a value that etcd''s API wrote, such as an election candidate''s. It is set only with details, or with values in a list.'}
+        key: {type: string, description: key is the entry's key in the store.}
+        reason: {type: string, description: reason is the reason given for a force-release.}
+        age_ms: {type: integer, format: int64, description: 'age_ms is the time since this node saw the event''s revision, to within a second or 1%. It is set only in a watch that starts at a given revision, and not for revisions from a time when the node was down, paused or without a leader.'}
+    Session:
+      type: object
+      properties:
+        session_id: {type: string}
+        client_id: {type: string}
+        ttl_ms: {type: integer, format: int64}
+        expires_at_epoch_ms: {type: integer, format: int64}
+        span: {$ref: '#/components/schemas/Span', description: 'span is set by OpenSession with lock_key, if the session can be reused. It can then serve, one at a time and with sole_lock, the locks whose name and a slash lie in the span.'}
+    Span:
+      type: object
+      description: A new session can be reused for the locks whose name and a slash lie from start up to but excluding end. An empty end is unbounded.
+      properties:
+        start: {type: string, contentEncoding: base64}
+        end: {type: string, contentEncoding: base64}
+    Closed:
+      type: object
+      properties:
+        closed: {type: boolean}

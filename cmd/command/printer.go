@@ -127,7 +127,7 @@ func timeHeld(p *latchkeyv1.Place) string {
 // summary prints a lock of a list.
 func (p *printer) summary(l *latchkeyv1.LockSummary) {
 	if p.json != nil {
-		p.encode(lockjson.SummaryOf(l))
+		p.encode(lockjson.ListedOf(l))
 		return
 	}
 	var names, metadata []string
@@ -198,13 +198,13 @@ func (p *printer) encode(v any) { p.note(p.json.Encode(v)) }
 
 // event prints what has happened at a revision.
 func (p *printer) event(name string, rev int64, e *latchkeyv1.LockEvent) {
-	event := lockjson.EventOf(name, rev, e)
+	event := lockjson.EventOf(e, name, rev)
 	if p.json != nil {
 		p.encode(struct {
 			lockjson.Event
 			// Nested repeats the queue entry for scripts written against earlier releases.
-			Nested lockjson.QueueEntry `json:"place"`
-		}{event, event.QueueEntry})
+			Nested lockjson.Place `json:"place"`
+		}{event, event.Place})
 		return
 	}
 	p.eventRow(rev, event.Event, event.FencingToken, who(e.Place), e.Reason)

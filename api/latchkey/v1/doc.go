@@ -4,3 +4,4 @@
 package latchkeyv1
 
 //go:generate go run -C ../../../tools ./protogen ../api latchkey/v1/checks.proto latchkey/v1/locks.proto latchkey/v1/lock_stream.proto latchkey/v1/members.proto latchkey/v1/placement.proto latchkey/v1/quotas.proto latchkey/v1/upgrades.proto latchkey/v1/usage.proto
+//go:generate go run -C ../../../tools ./jsongen ..

@@ -142,55 +142,59 @@ func (LockEvent_Kind) EnumDescriptor() ([]byte, []int) {
 
 type AcquireRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Set either lock_key, or up to 64 keys to acquire all or none.
-	LockKey string   `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	Keys    []string `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// client_id identifies one thread of work. Acquires with the same client_id are reentrant and
-	// take part in deadlock detection. If it is empty, the request is a client of its own.
-	ClientId string `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	// lock_key is the lock's name. Set either it or keys.
+	LockKey string `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"` // JSON: maxLength: 1024
+	// keys names up to 64 locks to acquire, all or none.
+	Keys []string `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"` // JSON: maxItems: 64
+	// mode is exclusive by default. Omit it for a semaphore.
+	Mode Mode `protobuf:"varint,8,opt,name=mode,proto3,enum=latchkey.v1.Mode" json:"mode,omitempty"`
+	// permits is the number of permits to take from a semaphore.
+	Permits int32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"` // JSON: minimum: 1
+	// of is the semaphore's capacity.
+	Of int32 `protobuf:"varint,10,opt,name=of,proto3" json:"of,omitempty"` // JSON: minimum: 1
+	// client_id is a random ID for one thread of work, which releases nothing while it waits. Acquires
+	// with the same client_id share the lock, and take part in deadlock detection. If it is empty, the
+	// request is a client of its own.
+	ClientId string `protobuf:"bytes,3,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"` // JSON: maxLength: 256
 	// request_id makes the request idempotent within its client_id or session: a retry at any node
 	// gets the same hold. The server generates one if it is empty.
-	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // JSON: maxLength: 256
 	// lease_time_ms is how long the lock lasts without a renewal. It is rounded up to whole seconds
 	// and to the server's minimum TTL.
-	LeaseTimeMs int64 `protobuf:"varint,5,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"`
+	LeaseTimeMs int64 `protobuf:"varint,5,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"` // JSON: minimum: 1
 	// session_id attaches the lock to a session instead of a lease of its own.
 	SessionId int64 `protobuf:"varint,6,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	// block_time_ms is the longest wait. 0 makes the request a try-lock.
-	BlockTimeMs int64 `protobuf:"varint,7,opt,name=block_time_ms,json=blockTimeMs,proto3" json:"block_time_ms,omitempty"`
-	Mode        Mode  `protobuf:"varint,8,opt,name=mode,proto3,enum=latchkey.v1.Mode" json:"mode,omitempty"`
-	// permits is the number of permits to take from a semaphore whose capacity is "of".
-	Permits int32 `protobuf:"varint,9,opt,name=permits,proto3" json:"permits,omitempty"`
-	Of      int32 `protobuf:"varint,10,opt,name=of,proto3" json:"of,omitempty"`
+	BlockTimeMs int64 `protobuf:"varint,7,opt,name=block_time_ms,json=blockTimeMs,proto3" json:"block_time_ms,omitempty"` // JSON: minimum: 0, default: 0
 	// lock_delay_ms keeps the lock unavailable for this long if its lease ends without a release.
-	LockDelayMs int64 `protobuf:"varint,11,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	LockDelayMs int64 `protobuf:"varint,11,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"` // JSON: minimum: 0, default: 0
 	// metadata is stored with the queue entry.
-	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"` // JSON: maxLength: 4096
 	// keep_position keeps a waiter in the queue for a retry if its call is cancelled, or fails by a
 	// timeout, an overload or an expired login. Without a retry, the entry is removed after five
 	// seconds. It requires request_id, and client_id or session_id.
-	KeepPosition bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"`
+	KeepPosition bool `protobuf:"varint,13,opt,name=keep_position,json=keepPosition,proto3" json:"keep_position,omitempty"` // JSON: default: false
 	// skip_renewal grants a free lock without renewing its session, which saves a round trip. Such a
 	// grant has no lease_time_ms or expires_at_epoch_ms, and is valid only as long as the client's own
 	// last renewal guarantees. It requires session_id.
-	SkipRenewal bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"`
+	SkipRenewal bool `protobuf:"varint,14,opt,name=skip_renewal,json=skipRenewal,proto3" json:"skip_renewal,omitempty"` // JSON: default: false
 	// hold_at_least_ms keeps the lock unavailable for this long after the grant, however the holder
 	// ends.
-	HoldAtLeastMs int64 `protobuf:"varint,15,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
+	HoldAtLeastMs int64 `protobuf:"varint,15,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"` // JSON: minimum: 0, default: 0
 	// defer_minimum only reserves hold_at_least_ms. A retry without it starts the minimum. It requires
 	// request_id, and client_id or session_id.
-	DeferMinimum bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"`
+	DeferMinimum bool `protobuf:"varint,16,opt,name=defer_minimum,json=deferMinimum,proto3" json:"defer_minimum,omitempty"` // JSON: default: false
 	// holder_name tells operators where the request comes from, such as "HOST:PID". Unlike client_id,
 	// it has no effect on locking, so requests may share it.
-	HolderName string `protobuf:"bytes,17,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
-	// sole_lock lets a client reuse a session that has a span. The request fails with FailedPrecondition
-	// if the session has another queue entry, or is not on the lock's shard. It requires session_id and
-	// request_id, and excludes keys, hold_at_least_ms and candidate_value.
-	SoleLock bool `protobuf:"varint,18,opt,name=sole_lock,json=soleLock,proto3" json:"sole_lock,omitempty"`
+	HolderName string `protobuf:"bytes,17,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"` // JSON: maxLength: 256
+	// sole_lock lets a client reuse a session that has a span. The request fails as session_busy
+	// (FailedPrecondition) if the session has another queue entry, or is not on the lock's shard. It
+	// requires session_id and request_id, and excludes keys, hold_at_least_ms and candidate_value.
+	SoleLock bool `protobuf:"varint,18,opt,name=sole_lock,json=soleLock,proto3" json:"sole_lock,omitempty"` // JSON: default: false
 	// candidate_value campaigns in an election of etcd's recipes, with this value. The entry stays queued
 	// until it is released or its session ends, even if the call fails. It requires session_id, and
 	// excludes keys, client_id, a shared mode, permits, metadata and hold_at_least_ms.
-	CandidateValue []byte `protobuf:"bytes,19,opt,name=candidate_value,json=candidateValue,proto3,oneof" json:"candidate_value,omitempty"`
+	CandidateValue []byte `protobuf:"bytes,19,opt,name=candidate_value,json=candidateValue,proto3,oneof" json:"candidate_value,omitempty"` // JSON: text
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -239,6 +243,27 @@ func (x *AcquireRequest) GetKeys() []string {
 	return nil
 }
 
+func (x *AcquireRequest) GetMode() Mode {
+	if x != nil {
+		return x.Mode
+	}
+	return Mode_MODE_UNSPECIFIED
+}
+
+func (x *AcquireRequest) GetPermits() int32 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetOf() int32 {
+	if x != nil {
+		return x.Of
+	}
+	return 0
+}
+
 func (x *AcquireRequest) GetClientId() string {
 	if x != nil {
 		return x.ClientId
@@ -270,27 +295,6 @@ func (x *AcquireRequest) GetSessionId() int64 {
 func (x *AcquireRequest) GetBlockTimeMs() int64 {
 	if x != nil {
 		return x.BlockTimeMs
-	}
-	return 0
-}
-
-func (x *AcquireRequest) GetMode() Mode {
-	if x != nil {
-		return x.Mode
-	}
-	return Mode_MODE_UNSPECIFIED
-}
-
-func (x *AcquireRequest) GetPermits() int32 {
-	if x != nil {
-		return x.Permits
-	}
-	return 0
-}
-
-func (x *AcquireRequest) GetOf() int32 {
-	if x != nil {
-		return x.Of
 	}
 	return 0
 }
@@ -358,24 +362,30 @@ func (x *AcquireRequest) GetCandidateValue() []byte {
 	return nil
 }
 
+// AcquireResponse has the grants if acquired is true. Otherwise it describes the unavailable lock.
 type AcquireResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Acquired bool                   `protobuf:"varint,1,opt,name=acquired,proto3" json:"acquired,omitempty"`
 	// grants has one element per requested lock, sorted by name. It is empty unless acquired is true.
-	Grants []*Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
-	// If acquired is false: the unavailable lock, the number of entries ahead of the caller, and the
-	// oldest holders, at most ten.
-	LockKey  string   `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	Position int32    `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
-	Holders  []*Place `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"`
+	Grants []*Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"` // JSON: omitempty
+	// lock_key is the unavailable lock.
+	LockKey string `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	// position is the number of entries ahead of the caller, including holders.
+	Position int32 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
+	// holders are the oldest holders, at most ten.
+	Holders []*Place `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"`
+	// holder_count is the number of all holders.
+	HolderCount int32 `protobuf:"varint,10,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	// revision is the store revision that the response describes.
 	Revision int64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
-	// These describe a lock delay or minimum hold, as in Lock.
-	DelayedMs    int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
-	DelayedToken int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
-	MinimumHold  bool  `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
-	// holder_count is the number of all holders.
-	HolderCount   int32 `protobuf:"varint,10,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
+	// delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended,
+	// in whole seconds.
+	DelayedMs int64 `protobuf:"varint,7,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"` // JSON: omitempty
+	// delayed_token is the token of the former holder whose lock delay or minimum hold is running. A
+	// force-release with this token lifts both.
+	DelayedToken int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
+	// minimum_hold is set if that holder's minimum hold is running.
+	MinimumHold   bool `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +455,13 @@ func (x *AcquireResponse) GetHolders() []*Place {
 	return nil
 }
 
+func (x *AcquireResponse) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
+}
+
 func (x *AcquireResponse) GetRevision() int64 {
 	if x != nil {
 		return x.Revision
@@ -471,13 +488,6 @@ func (x *AcquireResponse) GetMinimumHold() bool {
 		return x.MinimumHold
 	}
 	return false
-}
-
-func (x *AcquireResponse) GetHolderCount() int32 {
-	if x != nil {
-		return x.HolderCount
-	}
-	return 0
 }
 
 // Deadlock is a detail of the Aborted error that ends the youngest request in a wait-for cycle.
@@ -530,15 +540,15 @@ func (x *Deadlock) GetCycle() []*WaitingClient {
 // set. That is empty too if the caller may not read the previous lock of the cycle either.
 type WaitingClient struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	ClientId string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	ClientId string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"` // JSON: omitempty
 	// lock_key is the lock that the client waits for.
-	LockKey string `protobuf:"bytes,2,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
+	LockKey string `protobuf:"bytes,2,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"` // JSON: omitempty
 	// fencing_token identifies its queue entry.
-	FencingToken int64 `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// since_epoch_ms is the time of its request on the receiving node's clock, and waited_ms the time
-	// since then.
-	SinceEpochMs  int64 `protobuf:"varint,4,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"`
-	WaitedMs      int64 `protobuf:"varint,5,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	FencingToken int64 `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"` // JSON: omitempty
+	// since_epoch_ms is the time of its request on the receiving node's clock.
+	SinceEpochMs int64 `protobuf:"varint,4,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"` // JSON: omitempty
+	// waited_ms is the time since its request.
+	WaitedMs      int64 `protobuf:"varint,5,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"` // JSON: manual
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -769,10 +779,10 @@ type Grant struct {
 	ExpiresAtEpochMs int64 `protobuf:"varint,6,opt,name=expires_at_epoch_ms,json=expiresAtEpochMs,proto3" json:"expires_at_epoch_ms,omitempty"`
 	// holds is the reentrancy count.
 	Holds int32 `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
-	// request_id identifies this hold. Pass it to Release to make the release idempotent.
+	// request_id identifies this hold. Send it with the release to make that idempotent.
 	RequestId string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// hold_at_least_ms is the minimum hold that this grant has started, or 0.
-	HoldAtLeastMs int64 `protobuf:"varint,9,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"`
+	HoldAtLeastMs int64 `protobuf:"varint,9,opt,name=hold_at_least_ms,json=holdAtLeastMs,proto3" json:"hold_at_least_ms,omitempty"` // JSON: omitempty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -874,32 +884,34 @@ func (x *Grant) GetHoldAtLeastMs() int64 {
 type Place struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ClientId     string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	HolderName   string                 `protobuf:"bytes,14,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"` // JSON: omitempty
 	FencingToken int64                  `protobuf:"varint,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	SessionId    int64                  `protobuf:"varint,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	Mode         Mode                   `protobuf:"varint,4,opt,name=mode,proto3,enum=latchkey.v1.Mode" json:"mode,omitempty"`
-	Permits      int32                  `protobuf:"varint,5,opt,name=permits,proto3" json:"permits,omitempty"`
-	Of           int32                  `protobuf:"varint,6,opt,name=of,proto3" json:"of,omitempty"`
+	Mode         Mode                   `protobuf:"varint,4,opt,name=mode,proto3,enum=latchkey.v1.Mode" json:"mode,omitempty"` // JSON: omitempty
+	Permits      int32                  `protobuf:"varint,5,opt,name=permits,proto3" json:"permits,omitempty"`                 // JSON: omitempty
+	Of           int32                  `protobuf:"varint,6,opt,name=of,proto3" json:"of,omitempty"`                           // JSON: omitempty
 	Holds        int32                  `protobuf:"varint,7,opt,name=holds,proto3" json:"holds,omitempty"`
-	// since_epoch_ms is the time of the request on the receiving node's clock, and waited_ms the time
-	// since then. Both are 0 for entries of etcd's recipes, unless details supply waited_ms.
+	// since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of
+	// etcd's recipes.
 	SinceEpochMs int64 `protobuf:"varint,8,opt,name=since_epoch_ms,json=sinceEpochMs,proto3" json:"since_epoch_ms,omitempty"`
-	WaitedMs     int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	// waited_ms is the time since the request. It is 0 for entries of etcd's recipes, unless details
+	// supply it.
+	WaitedMs int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	// held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with
+	// details. It is absent if the node does not know, as after a restart or a compaction, and from the
+	// ninth holder on. waited_ms is then an upper bound.
+	HeldMs *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
 	// remaining_ms is the lease's remaining time, rounded down to seconds. Only Get sets it, for
 	// holders.
-	RemainingMs int64 `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
-	// minimum_remaining_ms is the same for the holder's minimum hold.
-	MinimumRemainingMs int64  `protobuf:"varint,13,opt,name=minimum_remaining_ms,json=minimumRemainingMs,proto3" json:"minimum_remaining_ms,omitempty"`
-	Metadata           string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	RemainingMs int64 `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"` // JSON: manual
+	// minimum_remaining_ms is like remaining_ms, for the holder's minimum hold.
+	MinimumRemainingMs int64  `protobuf:"varint,13,opt,name=minimum_remaining_ms,json=minimumRemainingMs,proto3" json:"minimum_remaining_ms,omitempty"` // JSON: omitempty
+	Metadata           string `protobuf:"bytes,10,opt,name=metadata,proto3" json:"metadata,omitempty"`                                                  // JSON: omitempty
+	// value is the start of a value that etcd's API wrote, such as an election candidate's. It is set
+	// only with details, or with values in a list.
+	Value string `protobuf:"bytes,15,opt,name=value,proto3" json:"value,omitempty"` // JSON: omitempty
 	// key is the entry's key in the store.
-	Key        []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"`
-	HolderName string `protobuf:"bytes,14,opt,name=holder_name,json=holderName,proto3" json:"holder_name,omitempty"`
-	// The remaining fields are details: see GetRequest.
-	// value is the start of a value that etcd's API wrote, such as an election candidate's.
-	Value string `protobuf:"bytes,15,opt,name=value,proto3" json:"value,omitempty"`
-	// held_ms is how long a holder has had the lock, to within a second or 1%. It is absent if the node
-	// does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then
-	// an upper bound.
-	HeldMs        *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
+	Key           []byte `protobuf:"bytes,11,opt,name=key,proto3" json:"key,omitempty"` // JSON: text
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -937,6 +949,13 @@ func (*Place) Descriptor() ([]byte, []int) {
 func (x *Place) GetClientId() string {
 	if x != nil {
 		return x.ClientId
+	}
+	return ""
+}
+
+func (x *Place) GetHolderName() string {
+	if x != nil {
+		return x.HolderName
 	}
 	return ""
 }
@@ -997,6 +1016,13 @@ func (x *Place) GetWaitedMs() int64 {
 	return 0
 }
 
+func (x *Place) GetHeldMs() int64 {
+	if x != nil && x.HeldMs != nil {
+		return *x.HeldMs
+	}
+	return 0
+}
+
 func (x *Place) GetRemainingMs() int64 {
 	if x != nil {
 		return x.RemainingMs
@@ -1018,20 +1044,6 @@ func (x *Place) GetMetadata() string {
 	return ""
 }
 
-func (x *Place) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Place) GetHolderName() string {
-	if x != nil {
-		return x.HolderName
-	}
-	return ""
-}
-
 func (x *Place) GetValue() string {
 	if x != nil {
 		return x.Value
@@ -1039,11 +1051,11 @@ func (x *Place) GetValue() string {
 	return ""
 }
 
-func (x *Place) GetHeldMs() int64 {
-	if x != nil && x.HeldMs != nil {
-		return *x.HeldMs
+func (x *Place) GetKey() []byte {
+	if x != nil {
+		return x.Key
 	}
-	return 0
+	return nil
 }
 
 type RenewRequest struct {
@@ -1051,9 +1063,9 @@ type RenewRequest struct {
 	LockKey      string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	ClientId     string                 `protobuf:"bytes,2,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	FencingToken int64                  `protobuf:"varint,3,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	// extend_time_ms is the new TTL, counted from now. 0 keeps the current TTL. It must not exceed
-	// the TTL of a session.
-	ExtendTimeMs  int64 `protobuf:"varint,4,opt,name=extend_time_ms,json=extendTimeMs,proto3" json:"extend_time_ms,omitempty"`
+	// extend_time_ms is the new TTL, counted from now. Omit it to keep the current TTL. It must not
+	// exceed the TTL of a session.
+	ExtendTimeMs  int64 `protobuf:"varint,4,opt,name=extend_time_ms,json=extendTimeMs,proto3" json:"extend_time_ms,omitempty"` // JSON: manual, minimum: 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1119,7 +1131,7 @@ func (x *RenewRequest) GetExtendTimeMs() int64 {
 type RenewResponse struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	LeaseTimeMs         int64                  `protobuf:"varint,1,opt,name=lease_time_ms,json=leaseTimeMs,proto3" json:"lease_time_ms,omitempty"`
-	NewExpiresAtEpochMs int64                  `protobuf:"varint,2,opt,name=new_expires_at_epoch_ms,json=newExpiresAtEpochMs,proto3" json:"new_expires_at_epoch_ms,omitempty"`
+	NewExpiresAtEpochMs int64                  `protobuf:"varint,2,opt,name=new_expires_at_epoch_ms,json=newExpiresAtEpochMs,proto3" json:"new_expires_at_epoch_ms,omitempty"` // JSON: name: new_expires_at
 	// session_id is the lock's lease. A change of the TTL can replace it.
 	SessionId     int64 `protobuf:"varint,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1366,7 +1378,8 @@ func (x *ValidateRequest) GetFencingToken() int64 {
 type ValidateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Valid bool                   `protobuf:"varint,1,opt,name=valid,proto3" json:"valid,omitempty"`
-	// holders has at most ten holders: that of the token, if it is valid, and the oldest others.
+	// holders has at most ten holders: that of the token, if it is valid, and the oldest others. With
+	// the token 1, it has all holders.
 	Holders []*Place `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
 	// holder_count is the number of all holders.
 	HolderCount   int32 `protobuf:"varint,3,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
@@ -1484,16 +1497,16 @@ type Lock struct {
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	Holders []*Place               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
 	// waiters are in queue order.
-	Waiters  []*Place `protobuf:"bytes,3,rep,name=waiters,proto3" json:"waiters,omitempty"`
-	Revision int64    `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	Waiters []*Place `protobuf:"bytes,3,rep,name=waiters,proto3" json:"waiters,omitempty"`
 	// delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended,
 	// in whole seconds.
-	DelayedMs int64 `protobuf:"varint,5,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"`
-	// delayed_token is the token of the former holder that caused the delay. ForceRelease with this
-	// token lifts the delay.
-	DelayedToken int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
+	DelayedMs int64 `protobuf:"varint,5,opt,name=delayed_ms,json=delayedMs,proto3" json:"delayed_ms,omitempty"` // JSON: omitempty
+	Revision  int64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	// delayed_token is the token of the former holder whose lock delay or minimum hold is running. A
+	// force-release with this token lifts both.
+	DelayedToken int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
 	// minimum_hold is set if that holder's minimum hold is running.
-	MinimumHold   bool `protobuf:"varint,7,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
+	MinimumHold   bool `protobuf:"varint,7,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1549,16 +1562,16 @@ func (x *Lock) GetWaiters() []*Place {
 	return nil
 }
 
-func (x *Lock) GetRevision() int64 {
+func (x *Lock) GetDelayedMs() int64 {
 	if x != nil {
-		return x.Revision
+		return x.DelayedMs
 	}
 	return 0
 }
 
-func (x *Lock) GetDelayedMs() int64 {
+func (x *Lock) GetRevision() int64 {
 	if x != nil {
-		return x.DelayedMs
+		return x.Revision
 	}
 	return 0
 }
@@ -1670,7 +1683,7 @@ type ListResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Locks []*LockSummary         `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
 	// cursor is empty on the last page.
-	Cursor        string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Cursor        string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // JSON: omitempty
 	Revision      int64  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1730,14 +1743,16 @@ func (x *ListResponse) GetRevision() int64 {
 type LockSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	// holders are the oldest holders, at most ten. If there are more, ListRequest.holder selects among them.
+	// holders are the oldest holders, at most ten. If there are more, the request's holder selects among them.
 	Holders []*Place `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	Waiters int32    `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
-	// These describe a lock delay or minimum hold, as in Lock.
-	DelayedToken int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"`
-	MinimumHold  bool  `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"`
 	// holder_count is the number of all holders.
-	HolderCount   int32 `protobuf:"varint,6,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
+	HolderCount int32 `protobuf:"varint,6,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
+	Waiters     int32 `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// delayed_token is the token of the former holder whose lock delay or minimum hold is running. A
+	// force-release with this token lifts both.
+	DelayedToken int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
+	// minimum_hold is set if that holder's minimum hold is running.
+	MinimumHold   bool `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1786,6 +1801,13 @@ func (x *LockSummary) GetHolders() []*Place {
 	return nil
 }
 
+func (x *LockSummary) GetHolderCount() int32 {
+	if x != nil {
+		return x.HolderCount
+	}
+	return 0
+}
+
 func (x *LockSummary) GetWaiters() int32 {
 	if x != nil {
 		return x.Waiters
@@ -1805,13 +1827,6 @@ func (x *LockSummary) GetMinimumHold() bool {
 		return x.MinimumHold
 	}
 	return false
-}
-
-func (x *LockSummary) GetHolderCount() int32 {
-	if x != nil {
-		return x.HolderCount
-	}
-	return 0
 }
 
 type ListExpiriesRequest struct {
@@ -1952,12 +1967,12 @@ func (x *ListExpiriesResponse) GetCompleteMs() int64 {
 type Expiry struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
-	// holder is its queue entry with details, as of the expiry.
-	Holder *Place `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
+	// age_ms is the time since the expiry.
+	AgeMs int64 `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	// revision deleted the entry.
 	Revision int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// age_ms is the time since the expiry.
-	AgeMs         int64 `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	// holder is its queue entry with details, as of the expiry.
+	Holder        *Place `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"` // JSON: inline
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1999,11 +2014,11 @@ func (x *Expiry) GetLockKey() string {
 	return ""
 }
 
-func (x *Expiry) GetHolder() *Place {
+func (x *Expiry) GetAgeMs() int64 {
 	if x != nil {
-		return x.Holder
+		return x.AgeMs
 	}
-	return nil
+	return 0
 }
 
 func (x *Expiry) GetRevision() int64 {
@@ -2013,11 +2028,11 @@ func (x *Expiry) GetRevision() int64 {
 	return 0
 }
 
-func (x *Expiry) GetAgeMs() int64 {
+func (x *Expiry) GetHolder() *Place {
 	if x != nil {
-		return x.AgeMs
+		return x.Holder
 	}
-	return 0
+	return nil
 }
 
 type WatchRequest struct {
@@ -2129,13 +2144,13 @@ func (x *WatchResponse) GetEvents() []*LockEvent {
 
 type LockEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Kind  LockEvent_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=latchkey.v1.LockEvent_Kind" json:"kind,omitempty"`
-	Place *Place                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
-	// reason is the reason given to ForceRelease.
-	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Kind  LockEvent_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=latchkey.v1.LockEvent_Kind" json:"kind,omitempty"` // JSON: name: event
+	Place *Place                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`                                // JSON: inline
+	// reason is the reason given for a force-release.
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // JSON: omitempty
 	// age_ms is the time since this node saw the event's revision, to within a second or 1%. It is set only
-	// in a watch with from_revision, and not for revisions from a time when the node was down, paused or
-	// without a leader.
+	// in a watch that starts at a given revision, and not for revisions from a time when the node was down,
+	// paused or without a leader.
 	AgeMs         *int64 `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2203,7 +2218,7 @@ type ForceReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	LockKey       string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	FencingToken  int64                  `protobuf:"varint,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // JSON: maxLength: 4096
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2299,7 +2314,7 @@ type OpenSessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// client_id is not stored. Each acquire names its own client.
 	ClientId string `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
-	TtlMs    int64  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	TtlMs    int64  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // JSON: minimum: 1
 	// lock_key, if set, places the session on the shard of that lock, which makes acquiring it cheaper.
 	// The session can still hold any lock.
 	LockKey       string `protobuf:"bytes,3,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
@@ -2529,7 +2544,7 @@ type CloseSessionRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	SessionId int64                  `protobuf:"varint,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	// lift names up to 64 locks whose acquires have failed. The call also ends their minimum holds.
-	Lift          []*Lift `protobuf:"bytes,2,rep,name=lift,proto3" json:"lift,omitempty"`
+	Lift          []*Lift `protobuf:"bytes,2,rep,name=lift,proto3" json:"lift,omitempty"` // JSON: maxItems: 64
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2583,7 +2598,7 @@ type Lift struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	// after_token spares the grants up to this token, which the program has received.
-	AfterToken    int64 `protobuf:"varint,2,opt,name=after_token,json=afterToken,proto3" json:"after_token,omitempty"`
+	AfterToken    int64 `protobuf:"varint,2,opt,name=after_token,json=afterToken,proto3" json:"after_token,omitempty"` // JSON: default: 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2675,18 +2690,18 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x89\x05\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
-	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1b\n" +
+	"\x04keys\x18\x02 \x03(\tR\x04keys\x12%\n" +
+	"\x04mode\x18\b \x01(\x0e2\x11.latchkey.v1.ModeR\x04mode\x12\x18\n" +
+	"\apermits\x18\t \x01(\x05R\apermits\x12\x0e\n" +
+	"\x02of\x18\n" +
+	" \x01(\x05R\x02of\x12\x1b\n" +
 	"\tclient_id\x18\x03 \x01(\tR\bclientId\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\"\n" +
 	"\rlease_time_ms\x18\x05 \x01(\x03R\vleaseTimeMs\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x06 \x01(\x03R\tsessionId\x12\"\n" +
-	"\rblock_time_ms\x18\a \x01(\x03R\vblockTimeMs\x12%\n" +
-	"\x04mode\x18\b \x01(\x0e2\x11.latchkey.v1.ModeR\x04mode\x12\x18\n" +
-	"\apermits\x18\t \x01(\x05R\apermits\x12\x0e\n" +
-	"\x02of\x18\n" +
-	" \x01(\x05R\x02of\x12\"\n" +
+	"\rblock_time_ms\x18\a \x01(\x03R\vblockTimeMs\x12\"\n" +
 	"\rlock_delay_ms\x18\v \x01(\x03R\vlockDelayMs\x12\x1a\n" +
 	"\bmetadata\x18\f \x01(\tR\bmetadata\x12#\n" +
 	"\rkeep_position\x18\r \x01(\bR\fkeepPosition\x12!\n" +
@@ -2703,14 +2718,14 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
 	"\block_key\x18\x03 \x01(\tR\alockKey\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x05R\bposition\x12,\n" +
-	"\aholders\x18\x05 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x1a\n" +
+	"\aholders\x18\x05 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12!\n" +
+	"\fholder_count\x18\n" +
+	" \x01(\x05R\vholderCount\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x03R\brevision\x12\x1d\n" +
 	"\n" +
 	"delayed_ms\x18\a \x01(\x03R\tdelayedMs\x12#\n" +
 	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\x12!\n" +
-	"\fholder_count\x18\n" +
-	" \x01(\x05R\vholderCount\"<\n" +
+	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\"<\n" +
 	"\bDeadlock\x120\n" +
 	"\x05cycle\x18\x01 \x03(\v2\x1a.latchkey.v1.WaitingClientR\x05cycle\"\xaf\x01\n" +
 	"\rWaitingClient\x12\x1b\n" +
@@ -2740,7 +2755,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"request_id\x18\b \x01(\tR\trequestId\x12'\n" +
 	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\xf6\x03\n" +
 	"\x05Place\x12\x1b\n" +
-	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12#\n" +
+	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12\x1f\n" +
+	"\vholder_name\x18\x0e \x01(\tR\n" +
+	"holderName\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x03R\ffencingToken\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x03 \x01(\x03R\tsessionId\x12%\n" +
@@ -2749,16 +2766,14 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x02of\x18\x06 \x01(\x05R\x02of\x12\x14\n" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12$\n" +
 	"\x0esince_epoch_ms\x18\b \x01(\x03R\fsinceEpochMs\x12\x1b\n" +
-	"\twaited_ms\x18\f \x01(\x03R\bwaitedMs\x12!\n" +
+	"\twaited_ms\x18\f \x01(\x03R\bwaitedMs\x12\x1c\n" +
+	"\aheld_ms\x18\x10 \x01(\x03H\x00R\x06heldMs\x88\x01\x01\x12!\n" +
 	"\fremaining_ms\x18\t \x01(\x03R\vremainingMs\x120\n" +
 	"\x14minimum_remaining_ms\x18\r \x01(\x03R\x12minimumRemainingMs\x12\x1a\n" +
 	"\bmetadata\x18\n" +
-	" \x01(\tR\bmetadata\x12\x10\n" +
-	"\x03key\x18\v \x01(\fR\x03key\x12\x1f\n" +
-	"\vholder_name\x18\x0e \x01(\tR\n" +
-	"holderName\x12\x14\n" +
-	"\x05value\x18\x0f \x01(\tR\x05value\x12\x1c\n" +
-	"\aheld_ms\x18\x10 \x01(\x03H\x00R\x06heldMs\x88\x01\x01B\n" +
+	" \x01(\tR\bmetadata\x12\x14\n" +
+	"\x05value\x18\x0f \x01(\tR\x05value\x12\x10\n" +
+	"\x03key\x18\v \x01(\fR\x03keyB\n" +
 	"\n" +
 	"\b_held_ms\"\x91\x01\n" +
 	"\fRenewRequest\x12\x19\n" +
@@ -2797,10 +2812,10 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x04Lock\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12,\n" +
-	"\awaiters\x18\x03 \x03(\v2\x12.latchkey.v1.PlaceR\awaiters\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x03R\brevision\x12\x1d\n" +
+	"\awaiters\x18\x03 \x03(\v2\x12.latchkey.v1.PlaceR\awaiters\x12\x1d\n" +
 	"\n" +
-	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12#\n" +
+	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\x12#\n" +
 	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\x12!\n" +
 	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\"\xa2\x01\n" +
 	"\vListRequest\x12\x16\n" +
@@ -2817,11 +2832,11 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x03R\brevision\"\xdb\x01\n" +
 	"\vLockSummary\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
-	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12\x18\n" +
+	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12!\n" +
+	"\fholder_count\x18\x06 \x01(\x05R\vholderCount\x12\x18\n" +
 	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
 	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\x12!\n" +
-	"\fholder_count\x18\x06 \x01(\x05R\vholderCount\"^\n" +
+	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"^\n" +
 	"\x13ListExpiriesRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x19\n" +
 	"\block_key\x18\x02 \x01(\tR\alockKey\x12\x14\n" +
@@ -2833,10 +2848,10 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\vcomplete_ms\x18\x04 \x01(\x03R\n" +
 	"completeMs\"\x82\x01\n" +
 	"\x06Expiry\x12\x19\n" +
-	"\block_key\x18\x01 \x01(\tR\alockKey\x12*\n" +
-	"\x06holder\x18\x02 \x01(\v2\x12.latchkey.v1.PlaceR\x06holder\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x15\n" +
-	"\x06age_ms\x18\x04 \x01(\x03R\x05ageMs\"N\n" +
+	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x15\n" +
+	"\x06age_ms\x18\x04 \x01(\x03R\x05ageMs\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\x12*\n" +
+	"\x06holder\x18\x02 \x01(\v2\x12.latchkey.v1.PlaceR\x06holder\"N\n" +
 	"\fWatchRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12#\n" +
 	"\rfrom_revision\x18\x02 \x01(\x03R\ffromRevision\"[\n" +
