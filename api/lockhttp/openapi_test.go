@@ -3,6 +3,7 @@ package lockhttp
 import (
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -147,6 +148,15 @@ func TestOpenAPI(t *testing.T) {
 	}
 	if got := d.Components.Schemas["Event"].Properties["event"].Enum; !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(events))) {
 		t.Errorf("events %q, there are %q", got, events)
+	}
+}
+
+// An unquoted comma ends a text in a flow mapping, and makes the rest a key without a value.
+func TestOpenAPIHasNoKeyWithoutAValue(t *testing.T) {
+	text, err := yaml.YAMLToJSON([]byte(readFile(t, "../openapi", "locks.yaml")))
+	check(t, err)
+	for _, key := range regexp.MustCompile(`"[^"]*":null`).FindAll(text, -1) {
+		t.Errorf("%s; quote the text that contains it", key)
 	}
 }
 

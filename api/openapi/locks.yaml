@@ -89,7 +89,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
-        - {name: holder, in: query, schema: {type: string}, description: Text in the client ID, name or metadata of a holder.}
+        - {name: holder, in: query, schema: {type: string}, description: 'Text in the client ID, name or metadata of a holder.'}
         - {name: values, in: query, schema: {type: boolean, default: false}, description: "Adds the start of each leader's value."}
       responses:
         '200':
