@@ -16,7 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// watched is what a journal looks at.
+// watched is what an event log reads.
 type watched struct {
 	mu      sync.Mutex // protects all fields
 	state   *system.State
@@ -62,7 +62,7 @@ func (w *watched) look() *watched {
 }
 
 // A node's log tells of elections, joins, users, roles and alarms, once each.
-func TestJournal(t *testing.T) {
+func TestEventLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
@@ -77,7 +77,7 @@ func TestJournal(t *testing.T) {
 			led: leading{1, 2}, data: map[uint64]uint64{2: 1, 3: 2, 4: 0},
 		}
 		w.until, w.over = context.WithCancel(t.Context())
-		j := &journal{
+		l := &eventLog{
 			log: log, self: 1, leaderless: func() []uint64 { return nil },
 			state: func() (*system.State, <-chan struct{}) {
 				now := w.look()
@@ -99,12 +99,12 @@ func TestJournal(t *testing.T) {
 		tick := func() {
 			synctest.Wait()
 			for range 3 {
-				time.Sleep(journalInterval) // of the bubble
+				time.Sleep(eventLogInterval) // of the bubble
 			}
 			synctest.Wait()
 		}
-		j.start()
-		defer j.close()
+		l.start()
+		defer l.close()
 		tick()
 		said(`level=INFO msg="leader elected" node.name=n1 node.id=1 term=2 here=true`)
 
@@ -150,12 +150,12 @@ func TestJournal(t *testing.T) {
 }
 
 // Alarms that stand when the node starts are told of, and nothing else that was before.
-func TestJournalBegins(t *testing.T) {
+func TestEventLogBegins(t *testing.T) {
 	var out bytes.Buffer
-	j := &journal{log: slog.New(slog.NewTextHandler(&out, nil))}
+	l := &eventLog{log: slog.New(slog.NewTextHandler(&out, nil))}
 	users := auth.New()
 	users.Revision, users.Users = 7, map[string]*auth.User{"u": {Name: "u"}}
-	j.logState(&system.State{
+	l.logState(&system.State{
 		Nodes: map[uint64]system.NodeRecord{1: {ID: 1, Name: "n1", DataDirID: "a"}}, Auth: users,
 		Alarms: []system.AlarmRecord{{Member: 1, Type: pb.AlarmType_CORRUPT}},
 	})

@@ -16,8 +16,8 @@ import (
 	"github.com/latchkey-db/latchkey/system"
 )
 
-// journalInterval is how often the journal reads the leaders of the data shards.
-const journalInterval = time.Second
+// eventLogInterval is how often the event log reads the leaders of the data shards.
+const eventLogInterval = time.Second
 
 // outageReadings is the number of consecutive readings without a leader that count as an outage of a shard.
 const outageReadings = 5
@@ -25,9 +25,9 @@ const outageReadings = 5
 // leading is a shard's leader. node is 0 while there is none.
 type leading struct{ node, term uint64 }
 
-// journal logs cluster events as this node sees them: elections, joins, changes of users and roles, and alarms. If several
+// eventLog logs cluster events as this node sees them: elections, joins, changes of users and roles, and alarms. If several
 // changes happen between two readings, it logs only their net effect.
-type journal struct {
+type eventLog struct {
 	log *slog.Logger
 	// state returns the system shard's state, and a channel that is closed when it changes.
 	state func() (*system.State, <-chan struct{})
@@ -49,9 +49,9 @@ type journal struct {
 	missed map[uint64]int
 }
 
-// openJournal returns the node's journal, which is not started yet.
-func (n *Node) openJournal() *journal {
-	return &journal{
+// newEventLog returns the node's event log, which is not started yet.
+func (n *Node) newEventLog() *eventLog {
+	return &eventLog{
 		log: n.log, self: n.cluster.MemberID(), state: n.cluster.Changes, leaderless: n.router.Leaderless,
 		leader: func() (leading, context.Context) {
 			l, until := n.cluster.Replica().LeaderUntil()
@@ -68,18 +68,18 @@ func (n *Node) openJournal() *journal {
 	}
 }
 
-func (j *journal) start() { j.life = lifetime.Start(j.run) }
+func (l *eventLog) start() { l.life = lifetime.Start(l.run) }
 
-func (j *journal) close() { j.life.Stop() }
+func (l *eventLog) close() { l.life.Stop() }
 
-func (j *journal) run(ctx context.Context) {
-	t := time.NewTicker(journalInterval)
+func (l *eventLog) run(ctx context.Context) {
+	t := time.NewTicker(eventLogInterval)
 	defer t.Stop()
 	for {
-		state, changed := j.state()
-		led, until := j.leader()
-		j.logState(state)
-		j.logLeader(led)
+		state, changed := l.state()
+		led, until := l.leader()
+		l.logState(state)
+		l.logLeader(led)
 		replaced := until.Done()
 		if until.Err() != nil {
 			replaced = nil // a stopped replica reports no more changes
@@ -88,42 +88,42 @@ func (j *journal) run(ctx context.Context) {
 		case <-changed:
 		case <-replaced:
 		case <-t.C:
-			j.logData(j.data())
-			j.logOutages(j.leaderless())
+			l.logData(l.data())
+			l.logOutages(l.leaderless())
 		case <-ctx.Done():
-			state, _ = j.state()
-			j.logState(state)
+			state, _ = l.state()
+			l.logState(state)
 			return
 		}
 	}
 }
 
 // node returns the log attribute for a node. Alarms of node 0 apply to the whole cluster.
-func (j *journal) node(id uint64) slog.Attr {
+func (l *eventLog) node(id uint64) slog.Attr {
 	if id == 0 {
 		return slog.Group("node", slog.String("name", "all"))
 	}
-	return member.NodeAttr(j.seen.Nodes[id].Name, id)
+	return member.NodeAttr(l.seen.Nodes[id].Name, id)
 }
 
-func (j *journal) logLeader(led leading) {
-	was := j.led
-	j.led = led
+func (l *eventLog) logLeader(led leading) {
+	was := l.led
+	l.led = led
 	switch {
 	case led == was:
 	case led.node == 0 && was.node != 0:
-		j.log.Warn("leader lost", j.node(was.node), slog.Uint64("term", led.term))
+		l.log.Warn("leader lost", l.node(was.node), slog.Uint64("term", led.term))
 	case led.node != 0:
-		j.log.Info("leader elected", j.node(led.node), slog.Uint64("term", led.term), slog.Bool("here", led.node == j.self))
+		l.log.Info("leader elected", l.node(led.node), slog.Uint64("term", led.term), slog.Bool("here", led.node == l.self))
 	}
 }
 
 // logData logs changes of the data shards' leaders. It ignores a leader that is only briefly unknown.
-func (j *journal) logData(leaders map[uint64]uint64) {
-	was := j.leaders
-	j.leaders = maps.Clone(was)
+func (l *eventLog) logData(leaders map[uint64]uint64) {
+	was := l.leaders
+	l.leaders = maps.Clone(was)
 	if was == nil {
-		j.leaders = leaders
+		l.leaders = leaders
 		return
 	}
 	var changed []uint64
@@ -131,45 +131,45 @@ func (j *journal) logData(leaders map[uint64]uint64) {
 	for shard, node := range leaders {
 		if node != 0 && node != was[shard] {
 			changed = append(changed, shard)
-			j.leaders[shard] = node
+			l.leaders[shard] = node
 		}
-		if node == j.self {
+		if node == l.self {
 			here++
 		}
 	}
 	if len(changed) > 0 {
 		slices.Sort(changed)
-		j.log.Info("data shard leaders changed", slog.Any("shards", changed), slog.Int("led_here", here))
+		l.log.Info("data shard leaders changed", slog.Any("shards", changed), slog.Int("led_here", here))
 	}
 }
 
 // logOutages logs the start and the end of each data shard's outage.
-func (j *journal) logOutages(leaderless []uint64) {
+func (l *eventLog) logOutages(leaderless []uint64) {
 	var began, ended []uint64
 	missed := make(map[uint64]int, len(leaderless))
 	for _, shard := range leaderless {
-		missed[shard] = j.missed[shard] + 1
+		missed[shard] = l.missed[shard] + 1
 		if missed[shard] == outageReadings {
 			began = append(began, shard)
 		}
 	}
-	for _, shard := range slices.Sorted(maps.Keys(j.missed)) {
-		if j.missed[shard] >= outageReadings && missed[shard] == 0 {
+	for _, shard := range slices.Sorted(maps.Keys(l.missed)) {
+		if l.missed[shard] >= outageReadings && missed[shard] == 0 {
 			ended = append(ended, shard)
 		}
 	}
-	j.missed = missed
+	l.missed = missed
 	if len(began) > 0 {
-		j.log.Warn("data shards have no leader; see 'latchkey placement status'", slog.Any("shards", began))
+		l.log.Warn("data shards have no leader; see 'latchkey placement status'", slog.Any("shards", began))
 	}
 	if len(ended) > 0 {
-		j.log.Info("data shards are available again", slog.Any("shards", ended))
+		l.log.Info("data shards are available again", slog.Any("shards", ended))
 	}
 }
 
-func (j *journal) logState(state *system.State) {
-	was := j.seen
-	j.seen = state
+func (l *eventLog) logState(state *system.State) {
+	was := l.seen
+	l.seen = state
 	if was == nil {
 		was = &system.State{Nodes: state.Nodes, Removed: state.Removed, Auth: state.Auth} // log the alarms that are already raised
 	}
@@ -177,44 +177,44 @@ func (j *journal) logState(state *system.State) {
 		return
 	}
 	if v := state.Cluster.Version; v > was.Cluster.Version && was.Cluster.Version > 0 {
-		j.log.Info("cluster version raised", slog.Uint64("cluster_version", uint64(v)))
+		l.log.Info("cluster version raised", slog.Uint64("cluster_version", uint64(v)))
 	}
 	for _, n := range state.SortedNodes() {
 		if before, known := was.Nodes[n.ID]; !known {
-			j.log.Info("member added", j.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
+			l.log.Info("member added", l.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
 		} else if n.Leaving && !before.Leaving {
-			j.log.Info("member is being removed", j.node(n.ID))
+			l.log.Info("member is being removed", l.node(n.ID))
 		}
 		if n.DataDirID != "" && was.Nodes[n.ID].DataDirID == "" {
-			j.log.Info("node joined", j.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
+			l.log.Info("node joined", l.node(n.ID), slog.Any("peer_urls", n.PeerURLs))
 		}
 	}
 	for id := range state.Removed {
 		if _, known := was.Removed[id]; !known {
-			j.log.Info("member removed", member.NodeAttr(was.Nodes[id].Name, id))
+			l.log.Info("member removed", member.NodeAttr(was.Nodes[id].Name, id))
 		}
 	}
 	for _, a := range state.Alarms {
 		if !slices.Contains(was.Alarms, a) {
-			j.log.Warn("alarm raised", slog.String("alarm", a.Type.String()), j.node(a.Member))
+			l.log.Warn("alarm raised", slog.String("alarm", a.Type.String()), l.node(a.Member))
 		}
 	}
 	for _, a := range was.Alarms {
 		if !slices.Contains(state.Alarms, a) {
-			j.log.Info("alarm cleared", slog.String("alarm", a.Type.String()), j.node(a.Member))
+			l.log.Info("alarm cleared", slog.String("alarm", a.Type.String()), l.node(a.Member))
 		}
 	}
 	if state.Auth.Enabled != was.Auth.Enabled || state.Auth.Revision != was.Auth.Revision {
-		j.logUsers(was.Auth, state.Auth)
+		l.logUsers(was.Auth, state.Auth)
 	}
 }
 
-func (j *journal) logUsers(was, now *auth.State) {
+func (l *eventLog) logUsers(was, now *auth.State) {
 	if now.Enabled != was.Enabled {
-		j.log.Info("auth switched", slog.Bool("on", now.Enabled))
+		l.log.Info("auth switched", slog.Bool("on", now.Enabled))
 	}
-	tell(j.log, "user", was.Users, now.Users)
-	tell(j.log, "role", was.Roles, now.Roles)
+	tell(l.log, "user", was.Users, now.Users)
+	tell(l.log, "role", was.Roles, now.Roles)
 }
 
 const authChanged = "auth changed"
