@@ -103,8 +103,8 @@ func TestUpgradedClusterWarnsOfPeerAddresses(t *testing.T) {
 	c.start(late)
 	c.put("k", "1")
 	until(t, "a warning", func() bool { return old[0].log.contains("admitted a peer whose certificate does not name its address") })
-	if !old[0].log.contains("created by an earlier release") || late.node.dir.Identity().ChecksAddresses {
-		t.Errorf("no warning at startup, or the late node enforces the check: %+v", late.node.dir.Identity())
+	if !old[0].log.contains("created by an earlier release") || late.node.storage.dir.Identity().ChecksAddresses {
+		t.Errorf("no warning at startup, or the late node enforces the check: %+v", late.node.storage.dir.Identity())
 	}
 	c.stop(c.machines...)
 	stop, ended := make(chan struct{}), make(chan error)
@@ -137,7 +137,7 @@ func TestJoinerAdoptsTheAddressCheck(t *testing.T) {
 			c.awaitRejection(m, &m.log, addressRefusal, c.showing("elsewhere")...)
 		}
 		c.start(m)
-		if got := m.node.dir.Identity().ChecksAddresses; got != checks {
+		if got := m.node.storage.dir.Identity().ChecksAddresses; got != checks {
 			t.Errorf("the joiner checks addresses: %t, want %t", got, checks)
 		}
 	}

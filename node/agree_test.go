@@ -60,7 +60,7 @@ func TestOldCopies(t *testing.T) {
 			c := newCluster(t, 3, "--initial-splits", splits)
 			c.start(c.machines...)
 			odd := c.machines[0]
-			<-odd.node.keyring.Closed() // the copies must have the random peer secret
+			<-odd.node.secrets.keyring.Closed() // the copies must have the random peer secret
 			puts := 0
 			put := func() {
 				t.Helper()

@@ -58,7 +58,7 @@ func (c *cluster) lose(machines ...*machine) {
 func (c *cluster) awaitBackup() {
 	now := time.Now().Unix()
 	until(c.t, "a backup", func() bool {
-		ids, _ := store.Complete(c.t.Context(), c.machines[0].node.backups.store)
+		ids, _ := store.Complete(c.t.Context(), c.machines[0].node.destination)
 		return len(ids) > 0 && ids[len(ids)-1].Started > now
 	})
 }

@@ -16,59 +16,50 @@ import (
 	"github.com/latchkey-db/latchkey/node/config"
 )
 
-// backups are the node's scheduled backups. Both fields are nil without --backup-url.
-type backups struct {
-	store     store.Store
-	scheduler *schedule.Scheduler
-}
-
-// open checks the settings. It does not access the destination, whose outage must not keep a member down.
-func (b *backups) open(c config.Backup) (err error) {
+// openDestination returns the destination of backups, or nil without --backup-url. It only checks the settings, because
+// an outage of the destination must not keep a member down.
+func openDestination(c config.Backup) (store.Store, error) {
 	if c.To == nil {
-		return nil
+		return nil, nil
 	}
-	if b.store, err = store.Open(*c.To, os.Environ()); err != nil {
-		return fmt.Errorf("open --backup-url: %w", err)
+	destination, err := store.Open(*c.To, os.Environ())
+	if err != nil {
+		return nil, fmt.Errorf("open --backup-url: %w", err)
 	}
-	return nil
+	return destination, nil
 }
 
-func (b *backups) close() {
-	if b.scheduler != nil {
-		b.scheduler.Close()
-		b.scheduler = nil
-	}
-}
-
-func (n *Node) startBackups(c config.Backup) {
-	if c.To == nil {
+// startBackups starts the scheduled backups, if there is a destination.
+func (e *env) startBackups(destination store.Store, r routed) {
+	if destination == nil {
 		return
 	}
+	c := e.flags.Backup
 	s := schedule.Start(schedule.Config{
-		Store: n.backups.store, Cluster: n.cluster.ClusterID(), Node: n.cluster.MemberID(), Interval: c.Interval,
+		Store: destination, Cluster: r.cluster.ClusterID(), Node: r.cluster.MemberID(), Interval: c.Interval,
 		Keep: c.Keep, KeepDaily: c.KeepDaily, KeepWeekly: c.KeepWeekly,
-		Leads:       func() bool { return n.cluster.Leader() == n.cluster.MemberID() },
-		MinRevision: func() int64 { return n.cluster.State().Cluster.Rollback.Revision },
-		Write:       n.writeBackup, Log: n.log.With(slog.String("destination", c.To.String())),
+		Leads:       r.leads,
+		MinRevision: func() int64 { return r.cluster.State().Cluster.Rollback.Revision },
+		Write:       r.writeBackup, Log: e.log.With(slog.String("destination", c.To.String())),
 	})
-	n.backups.scheduler = s
-	n.metrics.Gauge("backup_age_seconds", "Age of the newest verified backup that this node has seen; +Inf if none.", s.Age)
-	n.metrics.Gauge("backup_interval_seconds", "The value of --backup-interval.", c.Interval.Seconds)
-	n.metrics.Counter("backup_failures_total", "Failed attempts to take or prune scheduled backups.", func() float64 { return float64(s.Failures()) })
+	e.shutdown.add(stopJobs, s.Close)
+	e.metrics.Gauge("backup_age_seconds", "Age of the newest verified backup that this node has seen; +Inf if none.", s.Age)
+	e.metrics.Gauge("backup_interval_seconds", "The value of --backup-interval.", c.Interval.Seconds)
+	e.metrics.Counter("backup_failures_total", "Failed attempts to take or prune scheduled backups.", func() float64 { return float64(s.Failures()) })
 }
 
 // writeBackup refuses data that may be stale or corrupt, because it would displace a good backup.
-func (n *Node) writeBackup(ctx context.Context, w io.Writer) error {
-	if slices.ContainsFunc(n.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT }) {
+func (r routed) writeBackup(ctx context.Context, w io.Writer) error {
+	if slices.ContainsFunc(r.cluster.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT }) {
 		return errors.New("the CORRUPT alarm is raised")
 	}
-	if detector := n.member.Rollback; detector != nil {
+	if detector := r.member.Rollback; detector != nil {
 		if err := detector.Check(ctx); err != nil {
 			return fmt.Errorf("check for a rollback: %w", err)
 		}
 	}
-	if err := n.cluster.PassLimit(ctx); err != nil {
+	if err := r.cluster.PassLimit(ctx); err != nil {
 		return fmt.Errorf("advance the revision: %w", err)
 	}
-	return n.router.WriteCurrentSnapshot(ctx, w)
+	return r.router.WriteCurrentSnapshot(ctx, w)
 }

@@ -262,7 +262,7 @@ func TestSerializableReadsAfterPowerCut(t *testing.T) {
 	m := c.machines[2]
 	m.state = vfs.NewCrashableMem()
 	c.start(c.machines...)
-	<-m.node.keyring.Closed() // a power cut would not undo the replacement of the public secret
+	<-m.node.secrets.keyring.Closed() // a power cut would not undo the replacement of the public secret
 	read := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 	state := m.state.CrashClone(vfs.CrashCloneCfg{})
 	var writers sync.WaitGroup
@@ -405,7 +405,7 @@ func TestStrangersStopNobody(t *testing.T) {
 		}
 		var err error
 		m, failed := member.New(member.Config{
-			Identity: func() datadir.Identity { return id }, Storage: raft.HostConfig{DB: n.state}, Fail: func(e error) { err = e },
+			Identity: func() datadir.Identity { return id }, Storage: raft.HostConfig{DB: n.storage.db}, Fail: func(e error) { err = e },
 		})
 		check(t, failed)
 		for _, node := range []uint64{2, 3} {

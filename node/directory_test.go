@@ -6,7 +6,7 @@ func TestLogShardsDefaultToOne(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
 	c.start(c.machines...)
-	if got := c.machines[0].node.dir.Identity().LogShards; got != 1 {
+	if got := c.machines[0].node.storage.dir.Identity().LogShards; got != 1 {
 		t.Errorf("a new directory has %d log shards, want 1", got)
 	}
 }
@@ -22,7 +22,7 @@ func TestDirectoryKeepsItsLogShards(t *testing.T) {
 	}
 	c.stop(m)
 	c.start(m)
-	if got := m.node.dir.Identity().LogShards; got != 8 {
+	if got := m.node.storage.dir.Identity().LogShards; got != 8 {
 		t.Errorf("the directory has %d log shards after a start without the flag, want 8", got)
 	}
 	for _, key := range keys {

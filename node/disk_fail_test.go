@@ -38,7 +38,7 @@ func TestFailingStateDiskFailsTheNode(t *testing.T) {
 	for i := 0; ; i++ {
 		select {
 		case err := <-n.Failed():
-			if !errors.Is(err, errDisk) || !strings.Contains(err.Error(), n.dir.State()) {
+			if !errors.Is(err, errDisk) || !strings.Contains(err.Error(), n.storage.dir.State()) {
 				t.Errorf("%v, want %v and the directory", err, errDisk)
 			}
 			return

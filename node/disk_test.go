@@ -86,11 +86,11 @@ func TestTemporaryFilesAreCounted(t *testing.T) {
 	fs := vfs.NewMem()
 	c := &crashable{t: t, node: startNode(t, fs, raftvfs.NewMem())}
 	defer c.stop()
-	f, err := fs.Create(fs.PathJoin(c.node.dir.Temp(), "file"), vfs.WriteCategoryUnspecified)
+	f, err := fs.Create(fs.PathJoin(c.node.storage.dir.Temp(), "file"), vfs.WriteCategoryUnspecified)
 	check(t, err)
 	_, err = f.Write(make([]byte, 12345))
 	check(t, errors.Join(err, f.Close()))
-	until(t, "the file to be counted", func() bool { return c.node.space.Temporary() == 12345 })
+	until(t, "the file to be counted", func() bool { return c.node.storage.space.Temporary() == 12345 })
 }
 
 // volumeFS is a file system with a set amount of free space.
@@ -120,15 +120,15 @@ func TestWorkThatDoesNotFitIsRefused(t *testing.T) {
 	if err := n.member.Resharding.Split(t.Context(), [][]byte{[]byte("d")}, nil); !errors.Is(err, control.ErrNoRoom) || !strings.Contains(err.Error(), "needs 73 MiB") {
 		t.Errorf("split: %v", err)
 	}
-	other := n.space.Claim(0)
+	other := n.storage.space.Claim(0)
 	fs.free.Store(200 << 20)
 	check(t, other.Resize(160<<20))
 	fs.free.Store(165 << 20)
-	if err := n.defragment(t.Context()); err == nil || !strings.Contains(err.Error(), "needs 9 MiB") {
+	if err := n.storage.defragment(t.Context(), n.member); err == nil || !strings.Contains(err.Error(), "needs 9 MiB") {
 		t.Errorf("defragment: %v", err)
 	}
 	other.Release()
-	check(t, n.defragment(t.Context()))
+	check(t, n.storage.defragment(t.Context(), n.member))
 	if alarms := n.cluster.Alarms(); len(alarms) > 0 {
 		t.Errorf("alarms: %v", alarms)
 	}

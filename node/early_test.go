@@ -77,6 +77,27 @@ func TestProbesBeforeTheFirstQuorum(t *testing.T) {
 	}
 }
 
+// A node that serves without a quorum has an API, although its start has not ended.
+func TestStopWhileServingWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.start(c.machines...)
+	c.stop(c.machines...)
+	addrs, err := freeport.Addrs(1)
+	check(t, err)
+	leavesNoGoroutine(t, func() {
+		stop, ended := make(chan struct{}), make(chan error, 1)
+		go func() { ended <- c.machines[0].launchOn(addrs[0], stop) }()
+		answers(t, "http://"+addrs[0]+"/livez", http.StatusOK)
+		close(stop)
+		if err := <-ended; !errors.Is(err, ErrStopped) {
+			t.Error(err)
+		}
+	})
+	c.start(c.machines...)
+	c.put("a", "v")
+}
+
 // A survivor that is started again without a majority serves what it holds: its health,
 // serializable reads and backups. When the others are back it serves all.
 func TestSurvivorServesWhatItHolds(t *testing.T) {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"reflect"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
-	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -39,8 +37,6 @@ type eventLog struct {
 	leaderless func() []uint64
 	self       uint64
 
-	life *lifetime.Lifetime
-
 	// The values of the last reading. Only run uses them.
 	seen    *system.State
 	led     leading
@@ -49,28 +45,26 @@ type eventLog struct {
 	missed map[uint64]int
 }
 
-// newEventLog returns the node's event log, which is not started yet.
-func (n *Node) newEventLog() *eventLog {
-	return &eventLog{
-		log: n.log, self: n.cluster.MemberID(), state: n.cluster.Changes, leaderless: n.router.Leaderless,
+// startEventLog logs the cluster's events until the node closes.
+func (e *env) startEventLog(r routed) {
+	events := &eventLog{
+		log: e.log, self: r.cluster.MemberID(), state: r.cluster.Changes, leaderless: r.router.Leaderless,
 		leader: func() (leading, context.Context) {
-			l, until := n.cluster.Replica().LeaderUntil()
-			return leading{n.cluster.NodeOf(l.ReplicaID), l.Term}, until
+			l, until := r.cluster.Replica().LeaderUntil()
+			return leading{r.cluster.NodeOf(l.ReplicaID), l.Term}, until
 		},
 		data: func() map[uint64]uint64 {
-			all := n.cluster.State().Shards
+			all := r.cluster.State().Shards
 			leaders := make(map[uint64]uint64, len(all))
-			for id, d := range n.replicas.Serving() {
+			for id, d := range r.replicas.Serving() {
 				leaders[id] = all[id].Replicas[d.Replica().Leader().ReplicaID]
 			}
 			return leaders
 		},
 	}
+	running := lifetime.Start(events.run)
+	e.shutdown.add(stopObservers, running.Stop)
 }
-
-func (l *eventLog) start() { l.life = lifetime.Start(l.run) }
-
-func (l *eventLog) close() { l.life.Stop() }
 
 func (l *eventLog) run(ctx context.Context) {
 	t := time.NewTicker(eventLogInterval)
@@ -235,28 +229,4 @@ func tell[R any](log *slog.Logger, what string, was, now map[string]R) {
 			log.Info(authChanged, slog.String(what, name), slog.String("change", "removed"))
 		}
 	}
-}
-
-// sayStarting logs the node's identity, before it contacts or waits for other nodes.
-func (n *Node) sayStarting(o *Options) error {
-	c, id := o.Config, n.dir.Identity()
-	attrs := []slog.Attr{
-		slog.String("version", config.Version), slog.String("commit", config.Commit()),
-		slog.String("name", c.Name), slog.String("id", fmt.Sprintf("%x", id.NodeID)), slog.String("data_dir", c.DataDir),
-	}
-	if len(id.Nodes) > 1 {
-		attrs = append(attrs, slog.Int("nodes", len(id.Nodes)), slog.String("peers_on", c.ListenPeerURLs.String()))
-	}
-	n.log.LogAttrs(context.Background(), slog.LevelInfo, "starting", attrs...)
-	return nil
-}
-
-// sayServing logs the addresses on which clients are served.
-func (n *Node) sayServing() {
-	var at []string
-	for _, a := range n.Addrs() {
-		at = append(at, a.String())
-	}
-	n.log.Info("serving clients", slog.Any("addresses", at), slog.String("id", fmt.Sprintf("%x", n.cluster.MemberID())),
-		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shard_count", len(n.replicas.Serving())))
 }

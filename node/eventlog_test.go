@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/latchkey-db/latchkey/auth"
+	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -103,8 +104,8 @@ func TestEventLog(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		l.start()
-		defer l.close()
+		running := lifetime.Start(l.run)
+		defer running.Stop()
 		tick()
 		said(`level=INFO msg="leader elected" node.name=n1 node.id=1 term=2 here=true`)
 

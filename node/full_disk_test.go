@@ -30,7 +30,7 @@ func TestOperationsBesideAFullDisk(t *testing.T) {
 	c.start(c.machines...)
 	full.setFree(5)
 	until(t, "the withdrawal", func() bool { return len(full.node.replicas.Serving()) == 0 })
-	own := maintenance{full.node}
+	own := maintenance{routed: full.node.routed}
 	if err := own.AwaitCaughtUp(t.Context()); !errors.Is(err, errWithdrawn) || own.Status().RaftAppliedIndex == 0 {
 		t.Errorf("readiness: %v; status: %+v", err, own.Status())
 	}

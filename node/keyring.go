@@ -10,30 +10,35 @@ import (
 	"github.com/latchkey-db/latchkey/node/identity"
 	"github.com/latchkey-db/latchkey/node/keyring"
 	"github.com/latchkey-db/latchkey/placement/vitals"
+	"github.com/latchkey-db/latchkey/router"
 )
 
-// openKeyring decides which secrets the node accepts from its peers.
-func (n *Node) openKeyring(o *Options) error {
-	k := keyringConfig(o.Config, n.dir.Identity())
-	k.Store, k.Log = n.dir.StoreKeyring, n.log
-	k.Report = func(err error) { n.preconditions.Set(n.log, vitals.TokenChange, err) }
-	n.keyring = keyring.New(k)
-	n.sayPublicToken(o.Config, k)
-	n.certifiesPeers = o.Config.CertifiesPeers()
-	return nil
+// peerSecrets are the means by which a node tells its peers from strangers.
+type peerSecrets struct {
+	keyring *keyring.Ring
+	// certified is config.Config.CertifiesPeers.
+	certified bool
+}
+
+// openSecrets decides which secrets the node accepts from its peers.
+func (e *env) openSecrets(dir *datadir.Dir) peerSecrets {
+	k := keyringConfig(e.flags, dir.Identity())
+	k.Store, k.Log = dir.StoreKeyring, e.log
+	k.Report = func(err error) { e.preconditions.Set(e.log, vitals.TokenChange, err) }
+	return peerSecrets{keyring: newKeyring(e.flags, k), certified: e.flags.CertifiesPeers()}
 }
 
 // exposure returns an error while a stranger can pose as a member.
-func (n *Node) exposure() error {
-	if n.certifiesPeers {
+func (s peerSecrets) exposure() error {
+	if s.certified {
 		return nil
 	}
-	return n.keyring.Exposure()
+	return s.keyring.Exposure()
 }
 
 // checkExposure returns the exposure of a node whose clients must authenticate.
-func (n *Node) checkExposure(ctx context.Context, c *config.Config) error {
-	obstacle := n.exposure()
+func (s peerSecrets) checkExposure(ctx context.Context, c *config.Config, r *router.Router) error {
+	obstacle := s.exposure()
 	if obstacle == nil {
 		return nil
 	}
@@ -41,20 +46,22 @@ func (n *Node) checkExposure(ctx context.Context, c *config.Config) error {
 	if c.ClientTLS.ClientCertAuth || c.ClientTLS.TrustedCAFile != "" {
 		return exposure
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.ElectionTimeout)
 	defer cancel()
-	if users, err := n.router.Users(ctx); err == nil && users.Enabled {
+	if users, err := r.Users(ctx); err == nil && users.Enabled {
 		return exposure
 	}
 	return nil
 }
 
-// sayPublicToken warns if the configured token is a secret one, but the cluster's is not.
-func (n *Node) sayPublicToken(c *config.Config, k keyring.Config) {
-	if k.Offer == nil && !config.PublicToken(c.ClusterToken) && n.keyring.Mismatch() != nil && n.keyring.PublicToken() {
-		n.log.Warn("this cluster has the public default token; to replace it by --initial-cluster-token, " +
+// newKeyring returns a keyring. It warns if the configured token is a secret one, but the cluster's is not.
+func newKeyring(c *config.Config, k keyring.Config) *keyring.Ring {
+	ring := keyring.New(k)
+	if k.Offer == nil && !config.PublicToken(c.ClusterToken) && ring.Mismatch() != nil && ring.PublicToken() {
+		k.Log.Warn("this cluster has the public default token; to replace it by --initial-cluster-token, " +
 			"restart each node with --change-cluster-token (see docs/operate/security.md)")
 	}
+	return ring
 }
 
 // keyringConfig derives the secrets of the configured token.

@@ -33,7 +33,7 @@ func (m *machine) accepts(t *testing.T, token string) (joins, members bool) {
 	urls := []string{"http://" + m.peers}
 	cfg := peer.Config{Secret: []byte(identity.PeerSecret(token, "")), Node: 1, Log: slog.New(slog.DiscardHandler), Timeout: 10 * time.Second}
 	_, probed := peer.Probe(t.Context(), cfg, urls, peer.NoCluster)
-	cfg.Secret = []byte(identity.PeerSecret(token, m.node.dir.Identity().Salt))
+	cfg.Secret = []byte(identity.PeerSecret(token, m.node.storage.dir.Identity().Salt))
 	_, greeted := peer.Greet(t.Context(), cfg, urls, m.idOf())
 	return !unproved(probed), !unproved(greeted)
 }
@@ -121,7 +121,7 @@ func TestExplicitJoinsAndATokenChange(t *testing.T) {
 	check(t, late.launch(nil, "--initial-cluster-token=new"))
 	c.awaitToken("new", "secret")
 	for _, m := range []*machine{guest, late} {
-		if id := m.node.dir.Identity(); len(id.TokenChanges.Retired) != 1 || id.Format != 7 {
+		if id := m.node.storage.dir.Identity(); len(id.TokenChanges.Retired) != 1 || id.Format != 7 {
 			t.Errorf("%s has format %d and %+v", m.name, id.Format, id.TokenChanges)
 		}
 	}

@@ -34,11 +34,11 @@ func (u *lockUser) cycle() bool {
 func TestLockCycleIsTwoEntries(t *testing.T) {
 	c := newCluster(t, 1, "--initial-splits", "g,n,t")
 	c.start(c.machines...)
-	u, n := &lockUser{T: t, c: c}, maintenance{node: c.machines[0].node}
+	u, n := &lockUser{T: t, c: c}, maintenance{routed: c.machines[0].node.routed}
 	before := n.Status().RaftAppliedIndex
 	u.cycle()
 	until(t, "the release is counted", func() bool { return n.Status().RaftAppliedIndex >= before+2 })
-	_, current := n.node.router.Sizes()
+	_, current := n.router.Sizes()
 	if entries := n.Status().RaftAppliedIndex - before; entries != 2 || current != 0 {
 		t.Errorf("%d entries; %d bytes are still in use", entries, current)
 	}

@@ -11,129 +11,167 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/keyspace"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/identity"
+	"github.com/latchkey-db/latchkey/node/join"
 	"github.com/latchkey-db/latchkey/node/member"
+	"github.com/latchkey-db/latchkey/node/startup"
 	"github.com/latchkey-db/latchkey/node/verify"
 )
 
 // reshardSpacing is reshard.Config.Spacing: twice the time after which a leader checkpoints an inherited lease.
 const reshardSpacing = 10 * time.Second
 
-// openTokens reads --auth-token.
-func (n *Node) openTokens(o *Options) error {
-	var ignored []string
-	var err error
-	n.tokens, ignored, err = auth.NewTokens(o.Config.AuthToken)
+// readTokens reads --auth-token.
+func readTokens(c *config.Config, log *slog.Logger) (auth.Tokens, error) {
+	tokens, ignored, err := auth.NewTokens(c.AuthToken)
 	if err != nil {
-		return fmt.Errorf("read --auth-token: %w", err)
+		return nil, fmt.Errorf("read --auth-token: %w", err)
 	}
 	if len(ignored) > 0 {
-		o.Log.Warn("unknown --auth-token options", slog.Any("options", ignored))
+		log.Warn("unknown --auth-token options", slog.Any("options", ignored))
 	}
-	return nil
+	return tokens, nil
 }
 
 // newMember translates the flags into the node's cluster member.
-func (n *Node) newMember(o *Options) (err error) {
-	c := o.Config
-	n.electionTimeout, n.space = c.ElectionTimeout, n.newBudget(o.StateFS)
-	disk, _ := o.StateFS.GetDiskUsage(n.dir.State()) // an unknown size is 0
-	n.member, err = member.New(member.Config{
-		Identity: n.dir.Identity, Name: c.Name, Zone: c.Zone, ClientURLs: identity.SortedURLs(c.AdvertiseClientURLs), PeerURLs: identity.SortedURLs(c.AdvertisePeerURLs),
+func (e *env) newMember(l *local) (m *member.Member, err error) {
+	c, o, s := e.flags, &e.options, l.storage
+	disk, _ := o.StateFS.GetDiskUsage(s.dir.State()) // an unknown size is 0
+	// Only the member's router calls defragment, so m is set by then.
+	defragment := func(ctx context.Context) error { return s.defragment(ctx, m) }
+	m, err = member.New(member.Config{
+		Identity: s.dir.Identity, Name: c.Name, Zone: c.Zone, ClientURLs: identity.SortedURLs(c.AdvertiseClientURLs), PeerURLs: identity.SortedURLs(c.AdvertisePeerURLs),
 		Storage: raft.HostConfig{
-			DB: n.state, StateFS: o.StateFS, StateDir: n.dir.State(), TempDir: n.dir.Temp(), Budget: n.space, RaftFS: o.RaftFS,
+			DB: s.db, StateFS: o.StateFS, StateDir: s.dir.State(), TempDir: s.dir.Temp(), Budget: s.space, RaftFS: o.RaftFS,
 			SnapshotEntries: cmp.Or(o.SnapshotEntries, c.SnapshotCount), KeptEntries: cmp.Or(o.KeptEntries, c.SnapshotCatchUpEntries),
-			DiskBytes: disk.TotalBytes, Observer: n.metrics, Fatal: o.Fatal,
+			DiskBytes: disk.TotalBytes, Observer: e.metrics, Fatal: e.fatal,
 		},
-		RaftDir: n.dir.Raft, MarkJournal: n.dir.MarkJournal, Defragment: n.defragment, Space: n.space.Level, CheckSpace: n.space.Check,
-		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: requestTimeout(c), HoldVersion: c.HoldClusterVersion,
-		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: n.dir.Resolved()},
+		RaftDir: s.dir.Raft, MarkJournal: s.dir.MarkJournal, Defragment: defragment, Space: s.space.Level, CheckSpace: s.space.Check,
+		Tick: c.HeartbeatInterval, Heartbeat: c.HeartbeatInterval, Election: c.ElectionTimeout, Timeout: e.requestTimeout(), HoldVersion: c.HoldClusterVersion,
+		Resolved:       member.ResolvedFile{FS: o.StateFS, Path: s.dir.Resolved()},
 		ReshardSpacing: cmp.Or(o.ReshardSpacing, reshardSpacing),
-		Splits:         c.InitialSplits, Factor: c.ReplicationFactor, FirstRevision: n.firstRevision(), CrossShardWrites: c.WritesOverShards,
-		Autopilot: autopilotOf(c), Keyring: n.keyring, Vitals: n.reportVitals, CPU: cpu.Read, PreferredLeaders: c.PreferredLeaders,
-		Backups: n.backups.store, CertificateUsers: c.ClientTLS.ClientCertAuth,
+		Splits:         initialSplits(c, s.dir.Identity()), Factor: c.ReplicationFactor, CrossShardWrites: c.WritesOverShards,
+		FirstRevision: func() int64 { return firstRevision(s.dir, e.log) },
+		Autopilot:     member.Autopilot{Admits: e.auto(), RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers},
+		Keyring:       l.secrets.keyring, Vitals: e.reportVitals, CPU: cpu.Read, PreferredLeaders: c.PreferredLeaders,
+		Backups: l.destination, CertificateUsers: c.ClientTLS.ClientCertAuth,
 		Requests:   keyspace.Limits{MaxTxnOps: c.MaxTxnOps, MaxRequestBytes: c.MaxRequestBytes, QuotaBytes: c.QuotaBytes},
 		Compaction: member.Compaction{NearQuota: c.CompactNearQuota, Period: c.CompactionPeriod, Revisions: c.CompactionRevisions},
-		Limits:     limitsOf(c), Tokens: n.tokens, TokenTTL: c.AuthTokenTTL, Observer: n.metrics, Fail: n.fail, Log: n.log,
+		Limits:     limitsOf(c), Tokens: l.tokens, TokenTTL: c.AuthTokenTTL, Observer: e.metrics, Fail: e.fail, Log: e.log,
 	})
 	if err != nil {
+		return nil, err
+	}
+	e.shutdown.add(closeMember, m.Close)
+	e.shutdown.addCloser(closeDir, func() error {
+		if !e.wasRemoved(m) {
+			return nil
+		}
+		return s.dir.MarkRemoved()
+	})
+	e.names.Use(m.Roster)
+	return m, nil
+}
+
+// wasRemoved reports whether the node has learned of its removal, and will ask to join again.
+func (e *env) wasRemoved(m *member.Member) bool { return e.auto() && m.Removed() }
+
+// openRaftLogs opens the Raft logs, the last files that a first start creates, and completes the data directory.
+func (e *env) openRaftLogs(s *storage, m *member.Member, mesh *peer.Mesh) error {
+	if err := e.measureRestore(s.dir); err != nil {
 		return err
 	}
-	n.names.Use(n.member.Roster)
+	if err := m.Open(mesh); err != nil {
+		return err
+	}
+	e.metrics.Gauge("peer_detours", "Peers that this node reaches through other members because the direct link is down or slow.",
+		func() float64 { return float64(m.Detours()) })
+	if err := s.dir.Finish(); err != nil {
+		return err
+	}
+	e.deleteSpentBackup(s)
 	return nil
 }
 
-// openHosts opens the Raft logs, the last files that a first start creates.
-func (n *Node) openHosts(*Options) error {
-	if err := n.member.Open(n.mesh); err != nil {
+// startSystemShard starts the node's replica of the system shard, and accepts the join requests of other nodes.
+func (e *env) startSystemShard(ctx context.Context, s *storage, m *member.Member, joins *join.Server) error {
+	sameID := func(a, b datadir.Member) bool { return a.ID == b.ID }
+	if s.dir.Identity().Replica == 0 && !slices.EqualFunc(m.Roster.First(), identity.FirstNodes(e.flags), sameID) {
+		e.log.Info("the data directory decides the membership; ignoring --initial-cluster")
+	}
+	e.measureSpace(s.space)
+	if err := m.StartSystem(); err != nil {
 		return err
 	}
-	n.metrics.Gauge("peer_detours", "Peers that this node reaches through other members because the direct link is down or slow.",
-		func() float64 { return float64(n.member.Detours()) })
-	return n.dir.Finish()
+	joins.Open()
+	if e.flags.ForceNewCluster {
+		return e.checkForceNewCluster(ctx, m)
+	}
+	return nil
 }
 
-// openShards starts the node's replicas. It waits for a quorum until ctx ends.
-func (n *Node) openShards(ctx context.Context, o *Options) error {
-	sameID := func(a, b datadir.Member) bool { return a.ID == b.ID }
-	if n.dir.Identity().Replica == 0 && !slices.EqualFunc(n.member.Roster.First(), identity.FirstNodes(o.Config), sameID) {
-		n.log.Info("the data directory decides the membership; ignoring --initial-cluster")
-	}
-	n.measureSpace()
-	if err := n.member.StartSystem(); err != nil {
+// checkForceNewCluster accepts --force-new-cluster if there is no other member to remove.
+func (e *env) checkForceNewCluster(ctx context.Context, m *member.Member) error {
+	// The state may lack membership changes that are only in the log.
+	if err := m.Cluster.Replica().AwaitRecovered(ctx); err != nil {
 		return err
 	}
-	n.cluster, n.replicas = n.member.Cluster, n.member.Replicas
-	n.joins.Open()
-	if o.Config.ForceNewCluster {
-		if err := n.checkForceNewCluster(ctx); err != nil {
+	if members := len(m.Roster.Nodes()); members > 1 {
+		return &config.UsageError{Err: fmt.Errorf("--force-new-cluster is not supported on a cluster of %d members; "+
+			"if its quorum is lost, run \"latchkey recover\" on the remaining data directories and restore the result", members)}
+	}
+	e.log.Warn("--force-new-cluster has no effect: this node is already the only member")
+	return nil
+}
+
+// awaitQuorum starts the data replicas, and waits for a quorum until ctx ends. If that takes long, it serves clients from
+// local data. It then calls openService on another goroutine, which ends before awaitQuorum returns.
+func (e *env) awaitQuorum(ctx context.Context, m *member.Member, openService func() (*service, error)) error {
+	if e.flags.InitialCorruptCheck {
+		return m.Join(ctx, nil) // data is served only after the check
+	}
+	return m.Join(ctx, func() error {
+		s, err := openService()
+		if err != nil {
 			return err
 		}
-	}
-	if o.Config.InitialCorruptCheck {
-		return n.member.Join(ctx, nil) // data is served only after the check
-	}
-	return n.member.Join(ctx, func() error {
-		if err := n.openServer(o); err != nil {
-			return err
-		}
-		return n.serve()
+		return s.serve()
 	})
 }
 
-// checkCorruption compares this node's data with its peers' if the flags ask for that at startup.
-func (n *Node) checkCorruption(ctx context.Context, o *Options) error {
-	n.verifier = verify.New(verify.ConfigOf(n.member, n.log))
-	if !o.Config.InitialCorruptCheck {
-		return nil
+// checkCorruption returns the node's verifier. It first compares this node's data with its peers' if the flags ask for that.
+func (e *env) checkCorruption(ctx context.Context, m *member.Member) (*verify.Verifier, error) {
+	verifier := verify.New(verify.ConfigOf(m, e.log))
+	e.shutdown.add(closeMember, verifier.Close)
+	if !e.flags.InitialCorruptCheck {
+		return verifier, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout(o.Config))
+	ctx, cancel := context.WithTimeout(ctx, e.requestTimeout())
 	defer cancel()
-	return n.verifier.AtStart(ctx, o.Config.AutoRepair)
+	if err := verifier.AtStart(ctx, e.flags.AutoRepair); err != nil {
+		return nil, err
+	}
+	return verifier, nil
 }
 
-// startWithOthers starts the background work that involves peers, and waits until the node may serve.
-func (n *Node) startWithOthers(ctx context.Context, o *Options) error {
-	if err := n.dir.SetPredecessor(datadir.Predecessor{}); err != nil { // the node has a cluster
+// startPeerWork starts the background work that involves peers, and waits until the node may serve.
+func (e *env) startPeerWork(ctx context.Context, dir *datadir.Dir, r routed, finder *startup.Finder, verifier *verify.Verifier) error {
+	if err := dir.SetPredecessor(datadir.Predecessor{}); err != nil { // the node has a cluster
 		return err
 	}
 	var afterCompaction time.Duration
-	if o.Config.CompactHashCheck {
-		afterCompaction = o.Config.CompactHashCheckTime
+	if e.flags.CompactHashCheck {
+		afterCompaction = e.flags.CompactHashCheckTime
 	}
-	n.verifier.Start(o.Config.CorruptCheckTime, afterCompaction)
-	n.life.Go(func(ctx context.Context) { n.metrics.ShareLocks(ctx, n.member) })
-	n.life.Go(n.startup.WatchForTwins)
-	if err := n.member.Run(ctx); err != nil {
+	verifier.Start(e.flags.CorruptCheckTime, afterCompaction)
+	e.life.Go(func(ctx context.Context) { e.metrics.ShareLocks(ctx, r.member) })
+	e.life.Go(finder.WatchForTwins)
+	if err := r.member.Run(ctx); err != nil {
 		return err
 	}
-	return n.startup.WatchRepairs()
-}
-
-// autopilotOf returns the membership policy of a node.
-func autopilotOf(c *config.Config) member.Autopilot {
-	return member.Autopilot{Admits: c.ClusterState == config.AutoCluster, RemoveAfter: c.RemoveDeadAfter, MinMembers: c.MinMembers}
+	return e.startup.WatchRepairs(dir, r.member)
 }

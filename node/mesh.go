@@ -9,35 +9,40 @@ import (
 	"github.com/latchkey-db/latchkey/node/startup"
 )
 
-// openMesh connects the node to its peers, and accepts their connections.
-func (n *Node) openMesh(o *Options) error {
-	id := n.dir.Identity()
-	roster := n.member.Roster
-	secure, err := n.openPeerTLS(o)
+// peering is a node's connection to its peers.
+type peering struct {
+	mesh    *peer.Mesh
+	peerTLS ports.PeerTLS
+	// finder finds the node's cluster.
+	finder *startup.Finder
+	// joins responds to the join requests of other nodes.
+	joins *join.Server
+}
+
+// connectPeers connects the node to its peers, and accepts their connections.
+func (e *env) connectPeers(l *local, m *member.Member) (*peering, error) {
+	secure, err := e.loadPeerTLS()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n.peerTLS = secure
-	n.joins = &join.Server{Dir: n.dir, Keyring: n.keyring, Member: n.member}
-	settings := &o.Config.PeerTLS
+	dir, roster := l.storage.dir, m.Roster
+	id := dir.Identity()
+	joins := &join.Server{Dir: dir, Keyring: l.secrets.keyring, Member: m}
 	cfg := peer.Config{
-		Keys: n.keyring.Keys, Node: id.NodeID, DataDirID: id.DataDirID,
-		ClusterID:  func() uint64 { return roster.State().Cluster.ID },
-		Membership: func(other uint64) peer.Membership { return n.checker.Describe(roster.Says(other)) },
-		URLs:       roster.URLs, Admit: roster.Admit, Join: n.joins.Admit, Expects: n.joins.Expects, Certifies: n.certifiesPeers, Redirect: o.RedirectPeers,
-		Refused: n.member.Refused, Gone: n.member.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
-		Called:    func(c peer.Caller) { n.checker.Called(c) },
-		TLS:       secure.Dialing,
-		Addresses: func() peer.AddressCheck { return ports.AddressCheck(settings, n.checker.ChecksAddresses()) },
-		Traffic:   n.metrics.Traffic(),
-		Timeout:   member.SilentElections * o.Config.ElectionTimeout, MaxFrame: ports.MaxPeerFrame(o.Config), Log: n.log,
+		Keys: l.secrets.keyring.Keys, Node: id.NodeID, DataDirID: id.DataDirID,
+		ClusterID: func() uint64 { return roster.State().Cluster.ID },
+		URLs:      roster.URLs, Admit: roster.Admit, Join: joins.Admit, Expects: joins.Expects, Certifies: l.secrets.certified, Redirect: e.options.RedirectPeers,
+		Refused: m.Refused, Gone: m.Gone, Unhurried: member.Unhurried, Urgent: relay.Urgent,
+		TLS:     secure.Dialing,
+		Traffic: e.metrics.Traffic(),
+		Timeout: member.SilentElections * e.flags.ElectionTimeout, MaxFrame: ports.MaxPeerFrame(e.flags), Log: e.log,
 	}
-	n.checker, cfg.Status = n.startup.Prepare(startup.Peering{Member: n.member, Mesh: cfg, TLS: secure, Backups: n.backups.store})
-	ports.WarnOfUncheckedAddresses(o.Config, n.checker.ChecksAddresses(), n.log)
-	n.mesh = peer.New(cfg)
-	if err := secure.Serve(n.mesh, n.peerListeners); err != nil {
-		return err
+	mesh, finder, err := e.startup.Connect(startup.Peering{
+		Dir: dir, Member: m, Mesh: cfg, TLS: secure, Listeners: l.peerListeners.take(), Backups: l.destination,
+	})
+	if err != nil {
+		return nil, err
 	}
-	n.startup.Connect(n.mesh)
-	return nil
+	e.shutdown.add(closeMesh, mesh.Close) // idempotent: the member closes it too after its Open
+	return &peering{mesh: mesh, peerTLS: secure, finder: finder, joins: joins}, nil
 }

@@ -90,7 +90,7 @@ func TestAutoRestoreMetric(t *testing.T) {
 	}
 	storeBackup(t, dir, time.Hour, backupWith(t, 1, "v"))
 	startsWithAge(0, 600)
-	check(t, m.node.dir.SetAutoRestored(time.Now().Add(-time.Hour)))
+	check(t, m.node.storage.dir.SetAutoRestored(time.Now().Add(-time.Hour)))
 	c.stop(m)
 	startsWithAge(3600, 4200)
 	c.lose(m)

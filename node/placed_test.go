@@ -263,9 +263,9 @@ func TestDefragmentNeedsNoRoomForRemoteShards(t *testing.T) {
 	c.write("a", "1", 0)
 	for _, m := range c.machines {
 		until(t, "the shard's size", func() bool { retained, _ := m.node.router.Sizes(); return retained > 0 })
-		check(t, m.node.state.Flush())
+		check(t, m.node.storage.db.Flush())
 		holds := len(m.node.replicas.Serving()) > 0
-		if stored, rewritten := m.node.stateGate.stored(), m.node.defragmentSize(); stored == 0 || holds != (rewritten > 0) {
+		if stored, rewritten := m.node.storage.gate.stored(), m.node.storage.defragmentSize(m.node.router); stored == 0 || holds != (rewritten > 0) {
 			t.Errorf("%s (holds the shard: %t) would rewrite %d of %d bytes", m.name, holds, rewritten, stored)
 		}
 	}

@@ -8,17 +8,14 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/test/testcert"
 	"github.com/latchkey-db/latchkey/node/config"
-	"github.com/latchkey-db/latchkey/node/metrics"
-	"github.com/latchkey-db/latchkey/node/ports"
 )
 
 // expiries returns the expiry metric by its label.
-func expiries(t *testing.T, n *Node) map[string]float64 {
+func expiries(t *testing.T, e *env) map[string]float64 {
 	t.Helper()
-	families, err := n.metrics.Registry.Gather()
+	families, err := e.metrics.Registry.Gather()
 	check(t, err)
 	all := make(map[string]float64)
 	for _, family := range families {
@@ -37,18 +34,18 @@ func TestCertificateExpiryMetric(t *testing.T) {
 	testcert.WritePair(t, f.Path("shown"), shown)
 	settings := f.Settings
 	settings.ShownCertFile, settings.ShownKeyFile = f.Path("shown.pem"), f.Path("shown.key")
-	n := &Node{metrics: metrics.New(), life: lifetime.New(t.Context())}
-	defer n.life.Stop()
-	c := &config.Config{PeerTLS: settings, ListenPeerURLs: types.URLs{{Scheme: "https"}}}
-	_, err := n.openPeerTLS(&Options{Config: c, Log: slog.New(slog.DiscardHandler)})
+	c := &config.Config{ClientTLS: f.Settings, PeerTLS: settings, ListenPeerURLs: types.URLs{{Scheme: "https"}}}
+	e := newEnv(Options{Config: c, Log: slog.New(slog.DiscardHandler)})
+	defer e.shutdown.run()
+	_, err := e.loadPeerTLS()
 	check(t, err)
-	if got := expiries(t, n); got["peer"] != float64(shown.Leaf.NotAfter.Unix()) || !math.IsInf(got["client"], 1) {
+	if got := expiries(t, e); got["peer"] != float64(shown.Leaf.NotAfter.Unix()) || !math.IsInf(got["client"], 1) {
 		t.Errorf("with peer TLS only: %v", got)
 	}
-	n.listeners = []ports.Listener{{Secure: true}}
-	check(t, n.openTLS(&Options{Config: &config.Config{ClientTLS: f.Settings}, Log: slog.New(slog.DiscardHandler)}))
+	_, err = e.loadClientTLS(&clientListeners{secure: true})
+	check(t, err)
 	testcert.WritePair(t, f.Path("shown"), f.CA.Issue("shown", 9*time.Hour))
-	if got, want := expiries(t, n), float64(f.Server.Leaf.NotAfter.Unix()); got["peer"] != want || got["client"] != want {
+	if got, want := expiries(t, e), float64(f.Server.Leaf.NotAfter.Unix()); got["peer"] != want || got["client"] != want {
 		t.Errorf("after a renewal: %v, want %v", got, want)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/latchkey-db/latchkey/node/precondition"
 	"github.com/latchkey-db/latchkey/node/startup"
 	"github.com/latchkey-db/latchkey/placement/vitals"
+	"github.com/latchkey-db/latchkey/system"
 )
 
 const (
@@ -26,37 +27,39 @@ const (
 )
 
 // watchPreconditions tests the preconditions of each kind of recovery that the flags enable, until the node closes.
-func (n *Node) watchPreconditions(o *Options) {
-	c := o.Config
-	watch := func(interval time.Duration, probe func(context.Context) precondition.Results) {
-		n.life.Go(func(ctx context.Context) { n.preconditions.Watch(ctx, n.log, interval, probe) })
-	}
-	n.metrics.Registry.MustRegister(&n.preconditions)
-	n.measureSettings(c)
-	n.preconditions.Set(n.log, vitals.Token, checkToken(c, n.keyring, len(n.cluster.State().Nodes)))
-	if n.exposure() != nil {
-		watch(membersInterval, func(ctx context.Context) precondition.Results {
-			return precondition.Results{vitals.PublicToken: n.checkExposure(ctx, c)}
+func (e *env) watchPreconditions(l *local, r routed) {
+	c := e.flags
+	e.metrics.Registry.MustRegister(&e.preconditions)
+	e.measureSettings(r.cluster)
+	e.preconditions.Set(e.log, vitals.Token, checkToken(c, l.secrets.keyring, len(r.cluster.State().Nodes)))
+	if l.secrets.exposure() != nil {
+		e.watchPrecondition(membersInterval, func(ctx context.Context) precondition.Results {
+			return precondition.Results{vitals.PublicToken: l.secrets.checkExposure(ctx, c, r.router)}
 		})
 	}
-	if n.auto {
-		list := precondition.NewList(identity.FirstNodes(c), n.cluster.State(), c.Backup.AutoRestore)
-		watch(membersInterval, func(context.Context) precondition.Results {
-			state := n.cluster.State()
-			return precondition.Results{vitals.PeerList: list.Check(state), vitals.Admission: precondition.CheckAdmission(state, n.cluster.MemberID())}
+	if e.auto() {
+		list := precondition.NewList(identity.FirstNodes(c), r.cluster.State(), c.Backup.AutoRestore)
+		e.watchPrecondition(membersInterval, func(context.Context) precondition.Results {
+			state := r.cluster.State()
+			return precondition.Results{vitals.PeerList: list.Check(state), vitals.Admission: precondition.CheckAdmission(state, r.cluster.MemberID())}
 		})
 	}
-	if n.startup.Repairs() != nil {
-		watch(repairInterval, func(context.Context) precondition.Results {
-			return precondition.Results{vitals.Repair: n.probeRepair()}
+	if e.startup.Repairs() != nil {
+		e.watchPrecondition(repairInterval, func(context.Context) precondition.Results {
+			return precondition.Results{vitals.Repair: e.probeRepair(r.cluster.State())}
 		})
 	}
-	if n.backups.store != nil {
+	if l.destination != nil {
 		d := precondition.Destination{
-			Store: n.backups.store, Cluster: n.cluster.ClusterID(), Interval: c.Backup.Interval, AutoRestore: c.Backup.AutoRestore, Started: time.Now(),
+			Store: l.destination, Cluster: r.cluster.ClusterID(), Interval: c.Backup.Interval, AutoRestore: c.Backup.AutoRestore, Started: time.Now(),
 		}
-		watch(min(c.Backup.Interval, destinationInterval), d.Probe)
+		e.watchPrecondition(min(c.Backup.Interval, destinationInterval), d.Probe)
 	}
+}
+
+// watchPrecondition runs a probe at an interval until the node closes.
+func (e *env) watchPrecondition(interval time.Duration, probe func(context.Context) precondition.Results) {
+	e.life.Go(func(ctx context.Context) { e.preconditions.Watch(ctx, e.log, interval, probe) })
 }
 
 // checkToken checks that the members would accept a join request with the configured token.
@@ -69,40 +72,40 @@ func checkToken(c *config.Config, ring *keyring.Ring, members int) error {
 }
 
 // probeRepair checks the lasting conditions of a repair. precondition.List covers the peer list.
-func (n *Node) probeRepair() error {
-	state := n.cluster.State()
+func (e *env) probeRepair(state *system.State) error {
 	if len(state.Nodes) < minRepairMembers {
 		return nil
 	}
 	if state.Placement.Factor != 0 && state.Placement.Paused {
 		return errors.New("placement is paused")
 	}
-	if err := n.startup.CheckRepairable(); !errors.Is(err, startup.ErrRepairAlone) {
+	if err := e.startup.CheckRepairable(); !errors.Is(err, startup.ErrRepairAlone) {
 		return err
 	}
 	return nil
 }
 
 // measureSettings exports the settings on which all nodes must agree.
-func (n *Node) measureSettings(c *config.Config) {
+func (e *env) measureSettings(cluster *system.Cluster) {
+	c := e.flags
 	export := func(setting string, value func() float64) {
-		n.metrics.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		e.metrics.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: string(vitals.RecoverySetting), Help: "A setting that recovery requires to be equal on all nodes.", ConstLabels: prometheus.Labels{"setting": setting},
 		}, value))
 	}
-	for setting, on := range map[string]bool{vitals.AutoJoin: n.auto, vitals.Backups: c.Backup.To != nil, vitals.AutoRestore: c.Backup.AutoRestore} {
+	for setting, on := range map[string]bool{vitals.AutoJoin: e.auto(), vitals.Backups: c.Backup.To != nil, vitals.AutoRestore: c.Backup.AutoRestore} {
 		export(setting, func() float64 { return metrics.OneIf(on) })
 	}
 	if c.Backup.AutoRestore {
 		listed := identity.FirstNodes(c)
-		export(vitals.Spelling, func() float64 { return float64(precondition.Spelling(c.ClusterToken, listed, n.cluster.State())) })
+		export(vitals.Spelling, func() float64 { return float64(precondition.Spelling(c.ClusterToken, listed, cluster.State())) })
 	}
 }
 
 // reportVitals is member.Config.Vitals.
-func (n *Node) reportVitals(ctx context.Context) vitals.Report {
-	r := n.vitals.Report(ctx)
-	r.Unmet = n.preconditions.Unmet()
+func (e *env) reportVitals(ctx context.Context) vitals.Report {
+	r := e.vitals.Report(ctx)
+	r.Unmet = e.preconditions.Unmet()
 	r.Version = config.Version
 	return r
 }

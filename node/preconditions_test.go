@@ -68,9 +68,9 @@ func TestProbeRepair(t *testing.T) {
 	m := c.machines[2]
 	m.setFree(500)
 	c.start(c.machines...)
-	check(t, m.node.probeRepair())
+	check(t, m.node.probeRepair(m.node.cluster.State()))
 	m.setFree(0)
-	if err := m.node.probeRepair(); err == nil || !strings.Contains(err.Error(), "free disk space") {
+	if err := m.node.probeRepair(m.node.cluster.State()); err == nil || !strings.Contains(err.Error(), "free disk space") {
 		t.Errorf("on a full disk: %v", err)
 	}
 }

@@ -46,7 +46,7 @@ func (c *cluster) expectClosed(token string) {
 		if _, member := m.accepts(c.t, token); member {
 			c.t.Errorf("%s accepts the token %q from members", m.name, token)
 		}
-		retry := peer.Joining{PeerURLs: members[i], DataDirID: m.node.dir.Identity().DataDirID, Version: system.Version, Members: members}
+		retry := peer.Joining{PeerURLs: members[i], DataDirID: m.node.storage.dir.Identity().DataDirID, Version: system.Version, Members: members}
 		automatic, repair, status := retry, retry, retry
 		automatic.Name, repair.Repair, status.Status = m.name, new(peer.Repair), true
 		for _, request := range []peer.Joining{retry, automatic, repair, status} {
@@ -95,7 +95,7 @@ func TestAuthEnableNeedsTheRandomSecret(t *testing.T) {
 		t.Fatalf("without the third member: %v", err)
 	}
 	c.start(c.machines[2])
-	<-c.machines[0].node.keyring.Closed()
+	<-c.machines[0].node.secrets.keyring.Closed()
 	_, err = client.AuthEnable(t.Context())
 	check(t, err)
 	c.expectClosed(config.DefaultClusterToken)
@@ -123,6 +123,6 @@ func TestRestoredClusterReplacesItsPublicSecret(t *testing.T) {
 	}
 	c.start(c.machines[2])
 	c.finds(true)
-	<-c.machines[0].node.keyring.Closed()
+	<-c.machines[0].node.secrets.keyring.Closed()
 	c.expectClosed(config.DefaultClusterToken)
 }

@@ -70,7 +70,7 @@ func onlyPlannedChanges(t *testing.T, nodes int) bool {
 		from := oracle()
 		for _, m := range c.machines {
 			if m != from {
-				check(t, maintenance{node: from.node}.MoveLeader(t.Context(), m.node.cluster.MemberID()))
+				check(t, maintenance{routed: from.node.routed}.MoveLeader(t.Context(), m.node.cluster.MemberID()))
 				break
 			}
 		}

@@ -3,9 +3,7 @@ package node
 import (
 	"cmp"
 	"errors"
-	"io/fs"
 	"slices"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -15,9 +13,9 @@ import (
 	"github.com/latchkey-db/latchkey/mvcc"
 )
 
-// isDamage reports whether an error says that stored data is wrong or missing. A failed system call may pass.
+// isDamage reports whether an error says that stored data is wrong or missing.
 func isDamage(err error) bool {
-	if errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+	if isSystemError(err) {
 		return false
 	}
 	kinds := []error{errDamaged, datadir.ErrTorn, raftlog.ErrDamaged, raft.ErrDisagree, raft.ErrBadFile, mvcc.ErrCorrupt}
@@ -25,23 +23,23 @@ func isDamage(err error) bool {
 }
 
 // markDamage marks the directory if the node has --auto-repair and the error is damage. It reports whether it did.
-func (n *Node) markDamage(cause error) bool { return isDamage(cause) && n.startup.MarkDamaged(cause) }
+func (e *env) markDamage(cause error) bool { return isDamage(cause) && e.startup.MarkDamaged(cause) }
 
 // markingFatal makes an Options.Fatal mark the directory first.
-func (n *Node) markingFatal(fatal func(error)) func(error) {
+func (e *env) markingFatal(fatal func(error)) func(error) {
 	if fatal == nil {
 		return nil
 	}
 	return func(err error) {
-		n.markDamage(err)
+		e.markDamage(err)
 		fatal(err)
 	}
 }
 
-func (n *Node) measureRepairs() {
-	repairs := cmp.Or(n.startup.Repairs(), new(datadir.Repairs))
-	n.metrics.Counter("repairs_total", "Automatic repairs of this data directory.", func() float64 { return float64(repairs.Total()) })
-	n.metrics.Flag("repair_pending", "1 if the node runs with damaged data because no member has admitted its repair.",
+func (e *env) measureRepairs() {
+	repairs := cmp.Or(e.startup.Repairs(), new(datadir.Repairs))
+	e.metrics.Counter("repairs_total", "Automatic repairs of this data directory.", func() float64 { return float64(repairs.Total()) })
+	e.metrics.Flag("repair_pending", "1 if the node runs with damaged data because no member has admitted its repair.",
 		func() bool { return repairs.Damage() != nil })
-	n.metrics.Gauge("repairs_recent", "Automatic repairs in the last 24 hours.", func() float64 { return float64(repairs.Recent()) })
+	e.metrics.Gauge("repairs_recent", "Automatic repairs in the last 24 hours.", func() float64 { return float64(repairs.Recent()) })
 }

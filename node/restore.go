@@ -57,50 +57,55 @@ func checkRestoredMembers(c *config.Config, id *datadir.Identity) error {
 }
 
 // loadBackup creates a restored node's initial state during its first start.
-func (n *Node) loadBackup(o *Options) error {
-	id := n.dir.Identity()
+func (e *env) loadBackup(s *storage) error {
+	fsys, id := e.options.StateFS, s.dir.Identity()
 	if id.Restore == nil {
 		return nil
 	}
-	member.IgnoreSplits(n.log, o.Config.InitialSplits, id.Restore.Splits)
-	c := *o.Config
-	c.InitialSplits = id.Restore.Splits
-	o.Config = &c
+	member.IgnoreSplits(e.log, e.flags.InitialSplits, id.Restore.Splits)
 	if id.Whole {
-		return restore.CheckLoaded(n.state)
+		return restore.CheckLoaded(s.db)
 	}
-	if err := checkRestoredMembers(&c, &id); err != nil {
+	if err := checkRestoredMembers(e.flags, &id); err != nil {
 		return err
 	}
-	tables := tablesOf(o.StateFS, n.dir)
-	switch err := tables.Ingest(n.state, tableOptions(o.StateFS), n.dir.Temp()); {
+	tables := tablesOf(fsys, s.dir)
+	switch err := tables.Ingest(s.db, tableOptions(fsys), s.dir.Temp()); {
 	case err == nil:
 		return nil
 	case !errors.Is(err, restore.ErrNoTables):
-		n.log.Warn("cannot use the tables that the restore prepared; loading its backup instead", slog.String("error", err.Error()))
+		e.log.Warn("cannot use the tables that the restore prepared; loading its backup instead", slog.String("error", err.Error()))
 	}
-	err := readBackup(o.StateFS, n.dir, func(r io.Reader, size int64) error {
-		n.log.Info("loading the restored backup", slog.Int64("bytes", size))
-		return restore.Load(n.state, r, size, tables.Options)
+	err := readBackup(fsys, s.dir, func(r io.Reader, size int64) error {
+		e.log.Info("loading the restored backup", slog.Int64("bytes", size))
+		return restore.Load(s.db, r, size, tables.Options)
 	})
 	if err != nil {
 		return err
 	}
-	return n.state.Flush()
+	return s.db.Flush()
+}
+
+// initialSplits returns the split keys of a new cluster. Those of a restore override the flag.
+func initialSplits(c *config.Config, id datadir.Identity) [][]byte {
+	if id.Restore != nil {
+		return id.Restore.Splits
+	}
+	return c.InitialSplits
 }
 
 // deleteSpentBackup frees the space of a loaded backup. The start waits for that only if the disk is nearly full.
-func (n *Node) deleteSpentBackup(o *Options) error {
-	if n.dir.Identity().Restore == nil {
-		return nil
+func (e *env) deleteSpentBackup(s *storage) {
+	if s.dir.Identity().Restore == nil {
+		return
 	}
-	remove := func() { _ = o.StateFS.Remove(n.dir.SpentBackup()) } // after a failure, the next start deletes it
-	if disk, err := o.StateFS.GetDiskUsage(n.dir.State()); err == nil && disk.AvailBytes > 2*diskspace.Reserve(disk.TotalBytes, n.stateGate.stored()) {
-		n.life.Go(func(context.Context) { remove() })
+	fsys := e.options.StateFS
+	remove := func() { _ = fsys.Remove(s.dir.SpentBackup()) } // after a failure, the next start deletes it
+	if disk, err := fsys.GetDiskUsage(s.dir.State()); err == nil && disk.AvailBytes > 2*diskspace.Reserve(disk.TotalBytes, s.gate.stored()) {
+		e.life.Go(func(context.Context) { remove() })
 	} else {
 		remove()
 	}
-	return nil
 }
 
 // tablesOf describes the initial state of a restored directory.
@@ -134,38 +139,36 @@ func readBackup(fsys vfs.FS, dir *datadir.Dir, load func(r io.Reader, size int64
 	return nil
 }
 
-// firstRevision returns system.Config.FirstRevision.
-func (n *Node) firstRevision() func() int64 {
-	return func() int64 {
-		above := n.dir.Predecessor().ClockAbove // the bootstrap check sets it
-		if r := n.dir.Identity().Restore; r != nil {
-			above = r.ClockAbove
-		}
-		if above == 0 {
-			return 0
-		}
-		rev, fromClock := restore.FirstRevision(time.Now(), above)
-		if !fromClock {
-			n.log.Warn("the restored revision is ahead of the clock: another restore of this backup may repeat fencing tokens unless it passes a larger --bump-revision",
-				slog.Int64("revision", rev))
-		}
-		if rev >= restore.DigitLimit && above < restore.DigitLimit {
-			n.log.Warn("the clock puts the restored revision at 10^14 or more, which clients such as Lua's cjson round; "+
-				"if the clock is wrong, fix it and restore again before clients connect", slog.Int64("revision", rev))
-		}
-		return rev
+// firstRevision is system.Config.FirstRevision.
+func firstRevision(dir *datadir.Dir, log *slog.Logger) int64 {
+	above := dir.Predecessor().ClockAbove // the bootstrap check sets it
+	if r := dir.Identity().Restore; r != nil {
+		above = r.ClockAbove
 	}
+	if above == 0 {
+		return 0
+	}
+	rev, fromClock := restore.FirstRevision(time.Now(), above)
+	if !fromClock {
+		log.Warn("the restored revision is ahead of the clock: another restore of this backup may repeat fencing tokens unless it passes a larger --bump-revision",
+			slog.Int64("revision", rev))
+	}
+	if rev >= restore.DigitLimit && above < restore.DigitLimit {
+		log.Warn("the clock puts the restored revision at 10^14 or more, which clients such as Lua's cjson round; "+
+			"if the clock is wrong, fix it and restore again before clients connect", slog.Int64("revision", rev))
+	}
+	return rev
 }
 
-// measureRestore exports the age of an automatic restore. It must run before openHosts completes the directory.
-func (n *Node) measureRestore(*Options) error {
-	if id := n.dir.Identity(); id.Restore != nil && !id.Whole && restoration.PlanOf(id) != nil {
-		if err := n.dir.SetAutoRestored(time.Now()); err != nil {
+// measureRestore exports the age of an automatic restore. It must run before the directory is complete.
+func (e *env) measureRestore(dir *datadir.Dir) error {
+	if id := dir.Identity(); id.Restore != nil && !id.Whole && restoration.PlanOf(id) != nil {
+		if err := dir.SetAutoRestored(time.Now()); err != nil {
 			return err
 		}
 	}
-	at, restored := n.dir.AutoRestored()
-	n.metrics.Gauge("auto_restore_age_seconds", "Time since this data directory was restored automatically; +Inf if never.", func() float64 {
+	at, restored := dir.AutoRestored()
+	e.metrics.Gauge("auto_restore_age_seconds", "Time since this data directory was restored automatically; +Inf if never.", func() float64 {
 		if !restored {
 			return math.Inf(1)
 		}

@@ -85,7 +85,7 @@ func TestFirstStartUsesRestoredTables(t *testing.T) {
 			c := &crashable{t: t, node: startNode(t, watched, raftvfs.NewMem())}
 			c.same(want, users)
 			c.stop()
-			if _, err := disk.Stat(c.node.dir.SpentBackup()); err == nil {
+			if _, err := disk.Stat(c.node.storage.dir.SpentBackup()); err == nil {
 				t.Error("the backup was not deleted")
 			}
 			if read.Load() != (damage != nil) {

@@ -263,7 +263,7 @@ func TestRestoredCluster(t *testing.T) {
 	for _, m := range c.machines[:2] {
 		(&crashable{t: t, node: m.node}).same(want, users)
 	}
-	secret := func(m *machine) string { return m.node.dir.Identity().PeerSecret }
+	secret := func(m *machine) string { return m.node.storage.dir.Identity().PeerSecret }
 	if secret(c.machines[0]) != secret(c.machines[1]) {
 		t.Error("nodes of one backup have different secrets")
 	}

@@ -177,7 +177,7 @@ func TestRollingRestartIgnoresAStagingCopy(t *testing.T) {
 func (c *cluster) awaitBackupOf(revision int64) {
 	n := c.machines[0].node
 	until(c.t, "a backup", func() bool {
-		all, _ := store.Candidates(c.t.Context(), n.backups.store)
+		all, _ := store.Candidates(c.t.Context(), n.destination)
 		own := all[n.cluster.ClusterID()]
 		return len(own) > 0 && own[0].Revision >= revision
 	})

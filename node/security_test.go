@@ -216,7 +216,7 @@ func TestRestoreReplacesTheToken(t *testing.T) {
 		t.Fatalf("a join with the leaked token: %v", err)
 	}
 	check(t, m.launch(nil, "--initial-cluster-token", "replacement"))
-	if id := first.node.dir.Identity(); !id.ChecksAddresses || id.PeerSecret == identity.PeerSecret("leaked", id.Salt) {
+	if id := first.node.storage.dir.Identity(); !id.ChecksAddresses || id.PeerSecret == identity.PeerSecret("leaked", id.Salt) {
 		t.Errorf("the restored identity: %+v", id)
 	}
 }

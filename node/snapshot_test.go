@@ -96,7 +96,7 @@ func TestStartFromSnapshot(t *testing.T) {
 func (c *crashable) fillUntilSnapshot() ([]string, int64) {
 	c.t.Helper()
 	const step, abreast, most = 500, 2, 10_000
-	dir := c.node.dir.Raft("data")
+	dir := c.node.storage.dir.Raft("data")
 	puts := int64(0)
 	put := func() {
 		var wg sync.WaitGroup

@@ -3,23 +3,15 @@ package node
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"io"
-	"io/fs"
-	"log/slog"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
-	"github.com/latchkey-db/latchkey/backup/restore"
+	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/mvcc"
 )
 
 // Sizes of the state's Pebble.
@@ -52,121 +44,48 @@ func stateOptions(fsys vfs.FS, log pebble.Logger, memory int64) *pebble.Options 
 	return options
 }
 
-func (n *Node) openState(o *Options) error {
-	n.stateGate = &compactionGate{FS: o.StateFS, dir: n.dir.State(), log: n.log}
-	options := stateOptions(n.stateGate, pebbleLogger{log: o.Log, fatal: o.Fatal}, limitsOf(o.Config).Memory)
+// storage is a data directory with its open state store.
+type storage struct {
+	stateLocation
+
+	db   *pebble.DB
+	gate *compactionGate
+	// space is the budget for temporary files.
+	space *diskspace.Budget
+}
+
+// openStorage opens the state store of a data directory.
+func (e *env) openStorage(dir *datadir.Dir) (*storage, error) {
+	fsys := e.options.StateFS
+	location := stateLocation{dir: dir, manifest: currentManifest(fsys, dir.State())}
+	gate := &compactionGate{FS: fsys, dir: dir.State(), log: e.log}
+	events := &stateEvents{location: location, log: e.log, fail: e.fail}
+	options := stateOptions(gate, pebbleLogger{log: e.log, fatal: e.fatal}, limitsOf(e.flags).Memory)
 	options.EventListener = &pebble.EventListener{
-		BackgroundError: n.stateFailed, FlushEnd: n.stateFlushed, DataCorruption: n.stateDamaged, CompactionEnd: n.stateGate.ended,
+		BackgroundError: events.failed, FlushEnd: events.flushed, DataCorruption: events.damaged, CompactionEnd: gate.ended,
 	}
-	n.manifest = currentManifest(o.StateFS, n.dir.State())
-	db, err := pebble.Open(n.dir.State(), options)
-	if errno := syscall.Errno(0); errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist) || err != nil && !n.dir.Identity().Whole {
-		return fmt.Errorf("open state in %s: %w", n.dir.State(), err)
-	}
+	db, err := pebble.Open(dir.State(), options)
 	if err != nil {
-		return n.damage(fmt.Errorf("open with %s: %w", cmp.Or(damagedSettings(o.StateFS, n.dir.State()), n.manifest), err))
+		return nil, location.explainOpen(fsys, err)
 	}
-	n.state = db
-	n.stateGate.db.Store(db)
-	return nil
-}
-
-// currentManifest names the file that lists a state's tables, for errors. Pebble takes an unreadable end of
-// that file for a torn write, and a missing marker for a new store, so either shows only as an older state.
-func currentManifest(fsys vfs.FS, dir string) string {
-	if name, err := atomicfs.ReadMarker(fsys, dir, "manifest"); err == nil && name != "" {
-		return name
-	}
-	return "no marker.manifest file"
-}
-
-// damagedSettings names the file of a state's settings that is missing or unreadable, if any. Pebble's errors do not.
-func damagedSettings(fsys vfs.FS, dir string) string {
-	if version, err := atomicfs.ReadMarker(fsys, dir, "format-version"); err == nil && version == "" {
-		return "no marker.format-version file"
-	}
-	names, _ := fsys.List(dir) // the caller has an error to report anyway
-	for _, name := range names {
-		if !strings.HasPrefix(name, "OPTIONS-") {
-			continue
-		}
-		f, err := fsys.Open(fsys.PathJoin(dir, name))
-		if err != nil {
-			return name
-		}
-		text, err := io.ReadAll(f)
-		options := raft.StateOptions(fsys, nil)
-		options.EnsureDefaults()
-		if errors.Join(err, f.Close(), options.CheckCompatibility(dir, string(text))) != nil {
-			return name
-		}
-	}
-	return ""
+	gate.db.Store(db)
+	s := &storage{stateLocation: location, db: db, gate: gate, space: newBudget(fsys, dir, db, gate)}
+	e.shutdown.addCloser(closeState, s.close)
+	return s, nil
 }
 
 // flushTimeout bounds how long a node that stops writes the state, so that less is to be applied again at its next start. A disk
 // that fails may hold that up.
 const flushTimeout = 5 * time.Second
 
-// closeState writes the state, in which nothing changes any more, and closes it.
-func (n *Node) closeState() error {
-	flushed, err := n.state.AsyncFlush()
+// close writes the state, in which nothing changes any more, and closes it.
+func (s *storage) close() error {
+	flushed, err := s.db.AsyncFlush()
 	if err == nil {
 		select {
 		case <-flushed:
 		case <-time.After(flushTimeout):
 		}
 	}
-	return errors.Join(err, n.state.Close())
-}
-
-// maxStateFailures is how many times in a row the state's background work may
-// fail before the node gives up on its disk.
-const maxStateFailures = 10
-
-// stateFailed is called for each failed background write of the state. Pebble retries at once, and for ever.
-func (n *Node) stateFailed(err error) {
-	switch n.stateFailures.Add(1) {
-	case 1:
-		n.log.Error("cannot write to the state store; retrying", slog.String("error", err.Error()))
-	case maxStateFailures:
-		n.fail(fmt.Errorf("write state in %s: %w; check the disk and free space, then start the node again", n.dir.State(), err))
-	}
-}
-
-// damaged is the advice for a state that cannot be read.
-const damaged = "check the disk, " + datadir.Lost
-
-// errDamaged is returned for a state that can't be read.
-var errDamaged = errors.New("data is damaged")
-
-// stateDamaged is called for each part of the state whose checksum is wrong.
-func (n *Node) stateDamaged(i pebble.DataCorruptionInfo) { n.fail(n.damage(i.Details)) }
-
-// damage says what to do about a state that can't be read. Details that Pebble puts on
-// further lines are left out.
-func (n *Node) damage(err error) error {
-	text, _, _ := strings.Cut(err.Error(), "\n")
-	return fmt.Errorf("%w: state in %s: %s; %s", errDamaged, n.dir.State(), text, damaged)
-}
-
-// explain says what to do about an error that a damaged state led to.
-func (n *Node) explain(err error) error {
-	switch {
-	case errors.Is(err, errDamaged):
-	case pebble.IsCorruptionError(err), errors.Is(err, mvcc.ErrCorrupt):
-		return n.damage(err)
-	case errors.Is(err, restore.ErrLost):
-		return n.damage(fmt.Errorf("opened with %s: %w", n.manifest, err))
-	case errors.Is(err, raft.ErrDisagree) && n.state != nil:
-		return fmt.Errorf("state in %s, opened with %s: %w", n.dir.State(), n.manifest, err)
-	}
-	return err
-}
-
-// stateFlushed is called after each attempt to write a memtable.
-func (n *Node) stateFlushed(i pebble.FlushInfo) {
-	if i.Err == nil {
-		n.stateFailures.Store(0)
-	}
+	return errors.Join(err, s.db.Close())
 }

@@ -13,7 +13,7 @@ func TestBlockCacheOutlastsTheMemtables(t *testing.T) {
 	for i := range 5 * stateMemtable >> 20 {
 		c.put(fmt.Sprint("b", i), strings.Repeat("v", 1<<20))
 	}
-	db := c.machines[0].node.state
+	db := c.machines[0].node.storage.db
 	check(t, db.Flush())
 	iter, err := db.NewIter(nil)
 	check(t, err)

@@ -17,7 +17,7 @@ func TestStatusMovesWithWrites(t *testing.T) {
 		c := newCluster(t, 1, flags...)
 		c.start(c.machines...)
 		n := c.machines[0].node
-		s := maintenance{node: n}
+		s := maintenance{routed: n.routed}
 		before := s.Status()
 		if before.RaftIndex != before.RaftAppliedIndex || before.RaftIndex == 0 {
 			t.Errorf("at rest: %+v", before)

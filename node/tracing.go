@@ -3,9 +3,9 @@ package node
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"time"
 
-	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/tracing"
 )
@@ -13,28 +13,24 @@ import (
 // traceFlushTimeout bounds how long an unreachable collector delays a stop.
 const traceFlushTimeout = time.Second
 
-func (n *Node) openTracing(o *Options) (err error) {
-	if c := o.Config.Tracing; c.Enabled {
-		n.tracer, err = tracing.Start(tracing.Config{
-			Address: c.Address, Service: c.ServiceName, Instance: cmp.Or(c.InstanceID, o.Config.Name), Version: config.Version,
-			PerMillion: c.SamplingRate, Log: o.Log,
-		})
+// startTracer returns nil unless the flags enable tracing.
+func startTracer(flags *config.Config, log *slog.Logger) (*tracing.Tracer, error) {
+	c := flags.Tracing
+	if !c.Enabled {
+		return nil, nil
 	}
-	return err
+	return tracing.Start(tracing.Config{
+		Address: c.Address, Service: c.ServiceName, Instance: cmp.Or(c.InstanceID, flags.Name), Version: config.Version,
+		PerMillion: c.SamplingRate, Log: log,
+	})
 }
 
-// withTracing adds the tracer, if there is one, to the API's configuration.
-func (n *Node) withTracing(c api.Config) api.Config {
-	if n.tracer != nil {
-		c.Tracing, c.CallTracing = n.tracer.Handler(), n.tracer.Calls
+// stopTracer flushes and stops a result of startTracer.
+func stopTracer(tracer *tracing.Tracer) {
+	if tracer == nil {
+		return
 	}
-	return c
-}
-
-func (n *Node) closeTracing() {
-	if n.tracer != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), traceFlushTimeout)
-		defer cancel()
-		n.tracer.Stop(ctx)
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), traceFlushTimeout)
+	defer cancel()
+	tracer.Stop(ctx)
 }

@@ -30,11 +30,10 @@ type Finding struct {
 	Err      error
 }
 
-// validation collects findings. It runs the steps of a start that only read, on a node that never starts.
+// validation collects findings. It runs the steps of a start that only read.
 type validation struct {
 	config   *config.Config
-	node     *Node
-	options  *Options
+	log      *slog.Logger
 	findings []Finding
 }
 
@@ -42,8 +41,7 @@ type validation struct {
 // peer or backup destination. Another server may hold the ports and the data directory.
 func Validate(c *config.Config) []Finding {
 	v := &validation{config: c}
-	log := slog.New(warningHandler{validation: v})
-	v.node, v.options = &Node{log: log}, &Options{Config: c, Log: log}
+	v.log = slog.New(warningHandler{validation: v})
 	for _, err := range c.Problems {
 		v.add(SeverityError, err)
 	}
@@ -58,16 +56,18 @@ func Validate(c *config.Config) []Finding {
 	v.checkBackups()
 	v.checkListeners()
 	id := v.checkDirectory()
-	v.add(SeverityError, v.node.openTracing(v.options))
-	v.node.closeTracing()
+	tracer, err := startTracer(c, v.log)
+	v.add(SeverityError, err)
+	stopTracer(tracer)
 	report := ports.Report{
 		Error:   func(err error) { v.add(SeverityError, err) },
 		Warning: func(err error) { v.add(SeverityWarning, err) },
 	}
-	ports.CheckClientTLS(c, log, report)
-	v.add(SeverityError, v.node.openTokens(v.options))
-	ports.CheckPeerTLS(c, id == nil || id.ChecksAddresses, log, report)
-	startup.WarnOfEmptyCluster(c, log)
+	ports.CheckClientTLS(c, v.log, report)
+	_, err = readTokens(c, v.log)
+	v.add(SeverityError, err)
+	ports.CheckPeerTLS(c, id == nil || id.ChecksAddresses, v.log, report)
+	startup.WarnOfEmptyCluster(c, v.log)
 	return v.findings
 }
 
@@ -83,7 +83,8 @@ func (v *validation) warn(format string, args ...any) {
 }
 
 func (v *validation) checkBackups() {
-	v.add(SeverityError, v.node.backups.open(v.config.Backup))
+	_, err := openDestination(v.config.Backup)
+	v.add(SeverityError, err)
 	if to := v.config.Backup.To; to != nil && to.Bucket == "" {
 		if err := checkCreatable(to.Path); err != nil {
 			v.warn("backups to --backup-url would fail, and a new cluster may wait for that destination instead of serving: %w", err)

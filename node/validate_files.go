@@ -14,7 +14,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/datadir"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/join"
-	"github.com/latchkey-db/latchkey/node/keyring"
 )
 
 // The permissions that checkAccess tests, as in access(2).
@@ -122,10 +121,9 @@ func inaccessible(path string, seen map[string]bool) (denied []error) {
 func (v *validation) checkIdentity(id *datadir.Identity) {
 	c := v.config
 	k := keyringConfig(c, *id)
-	k.Log, k.Report = v.node.log, func(error) {}
-	v.node.keyring = keyring.New(k)
-	v.node.sayPublicToken(c, k)
-	if err := checkToken(c, v.node.keyring, max(len(id.Nodes), len(c.InitialCluster))); err != nil {
+	k.Log, k.Report = v.log, func(error) {}
+	ring := newKeyring(c, k)
+	if err := checkToken(c, ring, max(len(id.Nodes), len(c.InitialCluster))); err != nil {
 		v.warn("the node would start, but could not rejoin after a loss of its data: %w", err)
 	}
 	if c.ForceNewCluster && len(id.Nodes) > 1 {

@@ -191,7 +191,7 @@ func TestCorruptionCheckWithJournal(t *testing.T) {
 			}
 		}
 	}
-	if got := odd.node.dir.Identity().Format; got != 6 {
+	if got := odd.node.storage.dir.Identity().Format; got != 6 {
 		t.Errorf("the directory has format %d, want one that allows a journal", got)
 	}
 	falsify := func(from, to string) {

@@ -22,8 +22,8 @@ import (
 )
 
 // newChecker returns the checker that prevents a second cluster. mesh is the configuration of the node's mesh.
-func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
-	c, id := s.c.Flags, s.dir.Identity()
+func (f *Finder) newChecker(mesh peer.Config) *bootstrap.Checker {
+	c, id := f.c.Flags, f.dir.Identity()
 	secrets := []string{cmp.Or(id.JoinSecret, id.PeerSecret)}
 	// A restart need not pass the token, so the default counts only if the directory has it too.
 	if identity.PeerSecret(c.ClusterToken, "") == secrets[0] || c.ClusterToken != config.DefaultClusterToken {
@@ -36,16 +36,16 @@ func (s *Startup) newChecker(mesh peer.Config) *bootstrap.Checker {
 	// A restored directory has its own members, and the flags may list more.
 	others := slices.DeleteFunc(identity.FirstNodes(c), func(m datadir.Member) bool {
 		same := func(first datadir.Member) bool { return config.SameURLs(first.PeerURLs, m.PeerURLs) }
-		return m.Name == c.Name || slices.ContainsFunc(s.member.Roster.First(), same)
+		return m.Name == c.Name || slices.ContainsFunc(f.member.Roster.First(), same)
 	})
 	check := bootstrap.Config{
-		Dir: s.dir, Mesh: mesh, JoinSecrets: secrets, Initial: s.member.Roster.First(), Others: others,
+		Dir: f.dir, Mesh: mesh, JoinSecrets: secrets, Initial: f.member.Roster.First(), Others: others,
 		Listen: listenTime(c, mesh), AllowEmpty: c.AllowEmptyCluster, AutoRestore: c.Backup.AutoRestore, PublicToken: config.PublicToken(c.ClusterToken),
 	}
 	if c.Backup.To != nil {
-		check.Backups = s.findBackups
+		check.Backups = f.findBackups
 	}
-	WarnOfEmptyCluster(c, s.c.Log)
+	WarnOfEmptyCluster(c, f.c.Log)
 	return bootstrap.New(check)
 }
 
@@ -72,19 +72,19 @@ func listenTime(c *config.Config, mesh peer.Config) time.Duration {
 // WatchForTwins logs an error, until ctx ends, while a member's address serves another cluster with the same
 // token. The bootstrap check misses such a cluster if it is down. The node keeps serving, because it cannot
 // know which of the two the clients use.
-func (s *Startup) WatchForTwins(ctx context.Context) {
-	periodic.Run(ctx, member.SilentElections*s.c.Flags.ElectionTimeout, func() {
-		state := s.member.Cluster.State()
+func (f *Finder) WatchForTwins(ctx context.Context) {
+	periodic.Run(ctx, member.SilentElections*f.c.Flags.ElectionTimeout, func() {
+		state := f.member.Cluster.State()
 		var probing sync.WaitGroup
 		for id, m := range state.Nodes {
-			if id == s.member.Roster.Self() || s.mesh.Reached(id) {
+			if id == f.member.Roster.Self() || f.mesh.Reached(id) {
 				continue
 			}
 			probing.Go(func() {
-				if s.checker.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
-					s.c.Log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
+				if f.checker.HasTwin(ctx, m.PeerURLs, state.Cluster.ID) {
+					f.c.Log.Error("a member's address serves another cluster with the same token, and both can grant the same lock; "+
 						"stop one of the clusters (see docs/operate/troubleshooting.md)",
-						slog.String("member", s.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
+						slog.String("member", f.member.Roster.Name(id)), slog.Any("peer_urls", m.PeerURLs))
 				}
 			})
 		}
@@ -96,17 +96,17 @@ func (s *Startup) WatchForTwins(ctx context.Context) {
 const findTimeout = 15 * time.Second
 
 // findBackups is bootstrap.Config.Backups. It also updates the reason why an empty node waits.
-func (s *Startup) findBackups(ctx context.Context) (found bootstrap.Backups, err error) {
+func (f *Finder) findBackups(ctx context.Context) (found bootstrap.Backups, err error) {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	found.Name, found.Revision, err = store.Highest(ctx, s.backups)
+	found.Name, found.Revision, err = store.Highest(ctx, f.backups)
 	if err == nil && found.Name == "" {
-		found.Unverified, err = store.Unverified(ctx, s.backups)
+		found.Unverified, err = store.Unverified(ctx, f.backups)
 	}
 	from, to := metrics.WaitBackups, metrics.WaitJoin
 	if err != nil || found != (bootstrap.Backups{}) {
 		from, to = to, from
 	}
-	s.c.Waiting.Replace(from, to)
+	f.c.Waiting.Replace(from, to)
 	return found, err
 }

@@ -25,13 +25,13 @@ const joinPause = time.Second
 
 // joinCluster asks the nodes of --initial-cluster in turn, until one admits this node or rejects it for good. dataDirID
 // identifies the node's data directory.
-func (s *Startup) joinCluster(ctx context.Context, dataDirID string) (_ datadir.Identity, err error) {
+func (s *Startup) joinCluster(ctx context.Context, p Ports, dataDirID string) (_ datadir.Identity, err error) {
 	c := s.c.Flags
 	if err := join.CheckJoinable(c); err != nil {
 		return datadir.Identity{}, err
 	}
 	s.c.Waiting.Set(metrics.WaitJoin)
-	secure, err := s.c.OpenPorts()
+	secure, err := p.Open()
 	if err != nil {
 		return datadir.Identity{}, err
 	}
@@ -42,11 +42,11 @@ func (s *Startup) joinCluster(ctx context.Context, dataDirID string) (_ datadir.
 		if err != nil {
 			return datadir.Identity{}, err
 		}
-		listeners := s.c.TakePeerListeners()
+		listeners := p.TakePeerListeners()
 		defer func() {
 			guest.Close() // closes the listeners
 			if err == nil {
-				err = s.c.ListenPeers()
+				err = p.ListenPeers()
 			}
 		}()
 		if err := secure.Serve(guest.Mesh, listeners); err != nil {

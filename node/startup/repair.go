@@ -75,38 +75,33 @@ func (s *Startup) MayRepair() bool {
 	return err == nil
 }
 
-// awaitRepair is datadir.Config.Repair. It asks for a marked node's repair for a while.
-func (s *Startup) awaitRepair(ctx context.Context, repairs *datadir.Repairs) error {
-	s.repairs = repairs
-	if decide(s.c.Flags, directory{damaged: repairs.Damage() != nil}) != modeRepair {
-		return nil
+// awaitRepair asks for a marked node's repair for a while. It returns the request if no member has responded in time.
+func (s *Startup) awaitRepair(ctx context.Context, p Ports) (unanswered *repair.Request, err error) {
+	if decide(s.c.Flags, directory{damaged: s.repairs.Damage() != nil}) != modeRepair {
+		return nil, nil
 	}
 	if !s.MayRepair() {
-		return nil
+		return nil, nil
 	}
-	s.c.Log.Warn("this node's data is damaged; asking the cluster for a repair, which needs no manual steps", slog.String("damage", repairs.Damage().Reason))
-	secure, err := s.c.OpenPorts()
+	s.c.Log.Warn("this node's data is damaged; asking the cluster for a repair, which needs no manual steps", slog.String("damage", s.repairs.Damage().Reason))
+	secure, err := p.Open()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	waiting, cancel := context.WithTimeout(ctx, max(repairElections*s.c.Flags.ElectionTimeout, minRepairWait))
 	defer cancel()
 	request := s.newRepairRequest(secure)
 	if err := request.Run(waiting); !errors.Is(err, context.DeadlineExceeded) {
-		return err
+		return nil, err
 	}
 	s.c.Log.Warn("no member has admitted the repair; starting with the existing data")
-	s.lateRepair = request
-	return nil
+	return request, nil
 }
 
 // watchLateRepair stops the node if an unanswered request for its repair turns out to be admitted.
-func (s *Startup) watchLateRepair() {
-	if s.lateRepair == nil {
-		return
-	}
+func (s *Startup) watchLateRepair(request *repair.Request) {
 	s.c.Life.Go(func(ctx context.Context) {
-		err := s.lateRepair.Inquire(ctx)
+		err := request.Inquire(ctx)
 		if ctx.Err() == nil {
 			s.c.Fail(cmp.Or(err, ErrRepairedLate))
 		}

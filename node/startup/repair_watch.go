@@ -11,18 +11,19 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/node/member"
 	"github.com/latchkey-db/latchkey/node/repair"
 )
 
 // WatchRepairs starts a running node's part of --auto-repair.
-func (s *Startup) WatchRepairs() error {
+func (s *Startup) WatchRepairs(dir *datadir.Dir, m *member.Member) error {
 	if s.repairs == nil {
 		return nil
 	}
 	s.c.Life.Go(func(ctx context.Context) {
 		sometimes, last := &rate.Sometimes{}, ""
 		for timing.Sleep(ctx, s.c.Flags.ElectionTimeout) {
-			err := s.finishRepairs()
+			err := s.finishRepairs(m)
 			if err == nil || ctx.Err() != nil {
 				continue
 			}
@@ -32,27 +33,27 @@ func (s *Startup) WatchRepairs() error {
 			sometimes.Do(func() { s.c.Log.Warn("a repair is waiting", slog.String("reason", last)) })
 		}
 	})
-	return s.repairs.SetOwner(datadir.Owner{DataDirID: s.dir.Identity().DataDirID, Cluster: s.member.Cluster.ClusterID(), Member: s.member.Cluster.MemberID()})
+	return s.repairs.SetOwner(datadir.Owner{DataDirID: dir.Identity().DataDirID, Cluster: m.Cluster.ClusterID(), Member: m.Cluster.MemberID()})
 }
 
 // finishRepairs deletes the damaged data of the members that this node has replaced.
-func (s *Startup) finishRepairs() (errs error) {
+func (s *Startup) finishRepairs(m *member.Member) (errs error) {
 	for _, d := range s.repairs.Aside() {
-		if err := s.finishRepair(d); err != nil {
+		if err := s.finishRepair(m, d); err != nil {
 			errs = errors.Join(errs, fmt.Errorf("keeping %s: %w", s.repairs.PathOf(d), err))
 		}
 	}
 	return errs
 }
 
-func (s *Startup) finishRepair(d datadir.Damage) error {
+func (s *Startup) finishRepair(m *member.Member, d datadir.Damage) error {
 	if !s.repairs.Holds(d) {
 		return s.repairs.Discard(d)
 	}
-	if err := repair.CheckSurplus(s.member.Cluster.State(), d.Owner); err != nil {
+	if err := repair.CheckSurplus(m.Cluster.State(), d.Owner); err != nil {
 		return err
 	}
-	if err := s.member.CheckJoined(); err != nil {
+	if err := m.CheckJoined(); err != nil {
 		return err
 	}
 	if err := s.repairs.Discard(d); err != nil {

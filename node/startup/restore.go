@@ -22,14 +22,14 @@ import (
 var errRestored = errors.New("this node starts again with a restored backup")
 
 // newRestoration returns the node's agent for restores.
-func (s *Startup) newRestoration() *restoration.Agent {
-	id, aside := s.dir.Identity(), s.dir.HasAside()
-	ask := s.newJoiner(id.DataDirID, s.peerTLS)
+func (f *Finder) newRestoration() *restoration.Agent {
+	id, aside := f.dir.Identity(), f.dir.HasAside()
+	ask := f.newJoiner(id.DataDirID, f.peerTLS)
 	return restoration.New(restoration.Config{
-		Identity: id, List: s.checker.List(), Name: s.c.Flags.Name, Peers: s.checker.Peers(), Log: s.c.Log,
-		Grace: max(s.c.Flags.Backup.RestoreGrace, s.checker.ListenTime()),
+		Identity: id, List: f.checker.List(), Name: f.c.Flags.Name, Peers: f.checker.Peers(), Log: f.c.Log,
+		Grace: max(f.c.Flags.Backup.RestoreGrace, f.checker.ListenTime()),
 		Observe: func() (string, uint64) {
-			obstacle, calls := s.checker.Emptiness()
+			obstacle, calls := f.checker.Emptiness()
 			if aside {
 				obstacle = "it has data that a repair has set aside"
 			}
@@ -62,61 +62,61 @@ func unless(ctx context.Context, main, other func(context.Context) error) (inter
 }
 
 // discoverOrRestore is discover for a node that may restore a backup instead. It returns errRestored after a restore.
-func (s *Startup) discoverOrRestore(ctx context.Context) error {
-	c := s.c.Flags
+func (f *Finder) discoverOrRestore(ctx context.Context) error {
+	c := f.c.Flags
 	var id datadir.Identity
-	restores, err := unless(ctx, s.discover, func(ctx context.Context) (err error) {
-		from := &restoreSource{store: s.backups, dir: s.dir, config: c, log: s.c.Log}
-		id, err = s.restoration.Restore(ctx, from)
+	restores, err := unless(ctx, f.discover, func(ctx context.Context) (err error) {
+		from := &restoreSource{store: f.backups, dir: f.dir, config: c, log: f.c.Log}
+		id, err = f.restoration.Restore(ctx, from)
 		return err
 	})
 	if err == nil {
-		s.c.Log.Warn("starting as an initial member of a cluster that was not restored; if you expected a restore, check the destination", slog.String("destination", c.Backup.To.String()))
+		f.c.Log.Warn("starting as an initial member of a cluster that was not restored; if you expected a restore, check the destination", slog.String("destination", c.Backup.To.String()))
 	}
 	if !restores {
 		return err
 	}
-	if err := s.dir.CommitRestore(id); err != nil {
+	if err := f.dir.CommitRestore(id); err != nil {
 		return err
 	}
-	s.c.Log.Info("audit", slog.String("action", "AutoRestore"), slog.String("target", restoration.PlanOf(id).Backup), slog.String("result", "ok"))
+	f.c.Log.Info("audit", slog.String("action", "AutoRestore"), slog.String("target", restoration.PlanOf(id).Backup), slog.String("result", "ok"))
 	return errRestored
 }
 
 // checkRestored is the bootstrap check of a restored node whose peers may be empty. It returns errRestored if the node is to start alone.
-func (s *Startup) checkRestored(ctx context.Context) error {
-	id := s.dir.Identity()
-	alone, err := unless(ctx, s.checker.Check, func(ctx context.Context) error {
+func (f *Finder) checkRestored(ctx context.Context) error {
+	id := f.dir.Identity()
+	alone, err := unless(ctx, f.checker.Check, func(ctx context.Context) error {
 		if restoration.PlanOf(id) != nil { // an automatic restore
 			if timing.Sleep(ctx, time.Minute) {
-				s.c.Log.Warn("waiting for a majority to restore the backup; if those nodes have lost their data again, empty this node's data directory too")
+				f.c.Log.Warn("waiting for a majority to restore the backup; if those nodes have lost their data again, empty this node's data directory too")
 			}
 			return errors.ErrUnsupported
 		}
 		if len(id.Nodes) <= 1 {
 			return errors.ErrUnsupported
 		}
-		if err := s.restoration.AwaitEmptyPeers(ctx); err != nil {
+		if err := f.restoration.AwaitEmptyPeers(ctx); err != nil {
 			return err
 		}
-		if err := cmp.Or(checkAlone(id, s.c.Flags.ClusterToken), s.checkNotOvertaken(ctx)); err != nil {
-			s.c.Log.Error("the other nodes are empty, but cannot join this one", slog.String("reason", err.Error()))
+		if err := cmp.Or(checkAlone(id, f.c.Flags.ClusterToken), f.checkNotOvertaken(ctx)); err != nil {
+			f.c.Log.Error("the other nodes are empty, but cannot join this one", slog.String("reason", err.Error()))
 			return err
 		}
-		timing.Sleep(ctx, s.checker.ListenTime()) // unlisted members may yet call them
-		return s.restoration.AwaitEmptyPeers(ctx)
+		timing.Sleep(ctx, f.checker.ListenTime()) // unlisted members may yet call them
+		return f.restoration.AwaitEmptyPeers(ctx)
 	})
 	if alone {
 		if factor := id.Restore.Plan.Placement.Factor; factor != 0 {
-			s.c.Log.Warn("only this node was restored, so every node will hold every shard; set the replication factor again with latchkey placement", slog.Int("factor", factor))
+			f.c.Log.Warn("only this node was restored, so every node will hold every shard; set the replication factor again with latchkey placement", slog.Int("factor", factor))
 		}
-		if err := s.dir.RestoreAlone(); err != nil {
+		if err := f.dir.RestoreAlone(); err != nil {
 			return err
 		}
 		return errRestored
 	}
 	if err == nil {
-		s.reachMembers()
+		f.reachMembers()
 	}
 	return err
 }
@@ -134,14 +134,14 @@ func checkAlone(id datadir.Identity, token string) error {
 
 // checkNotOvertaken fails if the other nodes have run a cluster since this one was restored. A manual restore must
 // work while the destination is down, so a failed listing passes.
-func (s *Startup) checkNotOvertaken(ctx context.Context) error {
-	restored, err := s.c.FS.Stat(s.dir.Backup())
-	if err != nil || s.backups == nil {
+func (f *Finder) checkNotOvertaken(ctx context.Context) error {
+	restored, err := f.c.FS.Stat(f.dir.Backup())
+	if err != nil || f.backups == nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
-	if ids, _ := store.Complete(ctx, s.backups); len(ids) > 0 && ids[len(ids)-1].Age() < time.Since(restored.ModTime()) {
+	if ids, _ := store.Complete(ctx, f.backups); len(ids) > 0 && ids[len(ids)-1].Age() < time.Since(restored.ModTime()) {
 		return fmt.Errorf("%s was taken after this node was restored; empty its data directory, and restore again", ids[len(ids)-1].Name())
 	}
 	return nil
