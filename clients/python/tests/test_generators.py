@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import gc
+import itertools
 import threading
+from collections.abc import AsyncGenerator, Awaitable, Iterator
 
 import pytest
-from conftest import PATIENCE, eventually
+from conftest import PATIENCE, Server, eventually
 
 import latchkey
 
@@ -149,6 +151,48 @@ def test_loss_cancels_a_task_that_drives_the_generator_as_a_context_manager(serv
     run(server, scenario)
 
 
+class Opaque:
+    """Hides what a task is waiting in, as an awaitable from an extension module does."""
+
+    def __init__(self, awaitable: Awaitable[object]) -> None:
+        self.awaitable = awaitable
+
+    def __await__(self) -> Iterator[object]:
+        return itertools.chain(self.awaitable.__await__())
+
+
+def test_loss_during_a_hidden_step_cancels_the_entering_task(server: Server, name: str) -> None:
+    """The step reaches its `yield` between the loss and the start of the helper task."""
+
+    async def scenario(client: latchkey.AsyncClient) -> None:
+        async def provide() -> AsyncGenerator[None]:
+            async with client.lock(name) as grant:
+                yield
+                ready, interrupt = asyncio.Event(), grant._lookout.on_end
+
+                def on_end() -> None:
+                    ready.set()
+                    interrupt()
+
+                grant._lookout.on_end = on_end
+                server.force_release(name, grant.token)
+                await ready.wait()
+                yield
+
+        async def work() -> None:
+            await anext(provider)
+            await Opaque(anext(provider))
+            await asyncio.Event().wait()
+
+        provider = provide()
+        worker = asyncio.create_task(work())
+        await asyncio.wait([worker])
+        assert worker.cancelled()
+        await provider.aclose()
+
+    run(server, scenario)
+
+
 def test_abandoned_generator_releases_its_lock(server, name):
     async def scenario(client):
         async def work():
@@ -197,7 +241,8 @@ def test_consumer_that_closes_the_generator_runs_its_cleanup(server, name, lock)
                 try:
                     yield grant
                 finally:
-                    cleaned_in.append(await asyncio.to_thread(lambda task: task, asyncio.current_task()))
+                    await asyncio.sleep(0)  # the helper task runs here, and must not cancel the cleanup
+                    cleaned_in.append(asyncio.current_task())
 
         async def consume():
             async with contextlib.aclosing(work()) as items:
