@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
-	"math"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -177,32 +176,6 @@ func (s *locksService) delay(ctx context.Context, q *lock.Queue) (ms, token int6
 		}
 	}
 	return ms, token, nil
-}
-
-// lockRequestOf converts an acquire request to the form of package lock.
-func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
-	if r.GetLockKey() != "" && len(r.GetKeys()) > 0 {
-		return nil, &lock.FieldError{Field: "keys", Reason: "cannot be combined with lock_key"}
-	}
-	req := &lock.Request{
-		Name: r.GetLockKey(), Client: r.GetClientId(), HolderName: r.GetHolderName(), ID: r.GetRequestId(), Session: r.GetSessionId(),
-		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
-		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
-		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(),
-		SoleLock: r.GetSoleLock(), Candidate: r.GetCandidateValue(),
-	}
-	var ok bool
-	req.Mode, ok = modeNames[r.GetMode()]
-	if !ok {
-		return nil, apierr.ErrMode
-	}
-	return req, nil
-}
-
-// millis converts milliseconds to a Duration, saturating on overflow.
-func millis(ms int64) time.Duration {
-	const most = math.MaxInt64 / int64(time.Millisecond)
-	return time.Duration(max(-most, min(ms, most))) * time.Millisecond
 }
 
 // Renew renews the lease of a held lock.
