@@ -379,7 +379,7 @@ func TestRecoverSettles(t *testing.T) {
 		step := &shard.Step{Patient: true, Prepare: &commit.Prepare{
 			ID: commit.ID{Node: 9, Boot: 1, Counter: 1}, Open: 1, Primary: ids["c"], Writes: keys.NewSet(keys.Point([]byte(key + "/y"))),
 		}}
-		_, err := c.shardOf(key).Take(t.Context(), nil, step)
+		_, err := shard.WriteStep(t.Context(), c.shardOf(key), nil, step)
 		check(t, err)
 	}
 	until(t, "an end that is decided", func() bool {

@@ -20,7 +20,7 @@ func TestUnsettledTransactions(t *testing.T) {
 	take := func(s *shard.Step) {
 		t.Helper()
 		until(t, "a step of a transaction", func() bool {
-			_, err := c.leader("a").replicas.Serving()[shardmap.FirstDataShard].Take(t.Context(), nil, s)
+			_, err := shard.WriteStep(t.Context(), c.leader("a").replicas.Serving()[shardmap.FirstDataShard], nil, s)
 			return err == nil
 		})
 	}

@@ -159,10 +159,10 @@ func TestCheckedBeforeAChange(t *testing.T) {
 	c.change(revoke)
 	for _, d := range c.node.replicas.Serving() {
 		guard := &shard.Precondition{Epoch: users.Epoch}
-		if _, err := d.Write(t.Context(), guard, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
+		if _, err := shard.WriteOne(t.Context(), d, guard, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
 			t.Errorf("a write that was checked before: %v", err)
 		}
-		if _, err := d.Write(t.Context(), nil, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
+		if _, err := shard.WriteOne(t.Context(), d, nil, shard.KindPut, put); !errors.Is(err, shard.ErrOutdated) {
 			t.Errorf("a write that was not checked: %v", err)
 		}
 	}

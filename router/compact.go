@@ -121,7 +121,7 @@ func (r *Router) compactUnordered(ctx context.Context, d dataShard, req *pb.Comp
 		if d.Descriptor().Ordered {
 			return errMoved
 		}
-		result, err := l.Write(ctx, nil, shard.KindCompact, req)
+		result, err := shard.WriteOne(ctx, l, nil, shard.KindCompact, req)
 		if err == nil {
 			resp, err = responseOf[*pb.CompactionResponse](r, result)
 		}

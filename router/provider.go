@@ -71,14 +71,6 @@ func (h servingReplica) status() provider.Status {
 // CallLeader calls fn once with the leader of a shard. It refuses at once if the replica knows none, so that
 // the gateway can try another provider. The status is that of the replica that served the call.
 func (h *Providing) CallLeader(ctx context.Context, shardID uint64, fn func(context.Context, leader.Leader) error) (provider.Status, error) {
-	return h.withLeader(ctx, shardID, func(ctx context.Context, at servingReplica, l leader.Leader) error {
-		return fn(ctx, providerLeader{to: l, at: at})
-	})
-}
-
-func (h *Providing) withLeader(
-	ctx context.Context, shardID uint64, fn func(context.Context, servingReplica, leader.Leader) error,
-) (provider.Status, error) {
 	at, err := h.replica(shardID)
 	if err != nil {
 		return provider.Status{}, err
@@ -88,7 +80,7 @@ func (h *Providing) withLeader(
 	err = raft.ErrNotLeader
 	if at.d.AwaitBegun(ctx) == nil {
 		if l, ok := at.d.calls.Leader(); ok {
-			err = fn(ctx, at, l)
+			err = fn(ctx, providerLeader{to: l, at: at})
 		}
 	}
 	return at.status(), err

@@ -3,9 +3,8 @@ package router
 import (
 	"context"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
@@ -15,16 +14,8 @@ import (
 // providerLeader forwards a gateway's calls to the shard's leader. It completes read barriers on the provider's replica,
 // because the gateway will read that one.
 type providerLeader struct {
-	leader.Unbatched
-
 	to leader.Leader
 	at servingReplica
-}
-
-// Write forwards a write to the leader. It first estimates the write's cost from this node's replica, to reject one that
-// would take too long to apply and to reserve memory for the response (see writeReserved).
-func (l providerLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
-	return writeReserved(ctx, l.to, l.at.d, command{precondition: g, kind: kind, request: request})
 }
 
 // Confirm returns when the replica has every acknowledged write.
@@ -54,6 +45,11 @@ func (l providerLeader) CommitBound(ctx context.Context) (index uint64, err erro
 // Renew is forwarded.
 func (l providerLeader) Renew(ctx context.Context, epoch shard.AuthEpoch, id int64) (ttl int64, err error) {
 	return l.to.Renew(ctx, epoch, id)
+}
+
+// RenewBatch renews nothing: a gateway without a replica renews each lease separately.
+func (providerLeader) RenewBatch(context.Context, shard.AuthEpoch, []int64) (ttls []int64, err error) {
+	return nil, raft.ErrWouldWait
 }
 
 // RenewAhead is forwarded.
@@ -89,11 +85,6 @@ func (l providerLeader) Register(ctx context.Context, id int64, shardID uint64) 
 // Drop is forwarded.
 func (l providerLeader) Drop(ctx context.Context, ended []lease.Ref) error {
 	return l.to.Drop(ctx, ended)
-}
-
-// Take is forwarded.
-func (l providerLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (result any, err error) {
-	return l.to.Take(ctx, g, s)
 }
 
 // Finish is forwarded.

@@ -5,12 +5,12 @@ import (
 	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
-	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -18,16 +18,16 @@ import (
 // all later commands of the shard.
 const scanningWrites = 2
 
-// writeReserved proposes a write after checking its read cost and reserving memory for its response; apply could not reject
-// the write for either limit. It estimates both from the local replica, so it misses writes that are not applied yet. For a
-// remote shard, the provider makes these checks. After budget.ErrTooMuchWork or a budget.Meter error, nothing was proposed.
-func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command) (any, error) {
+// reserve checks a write's read cost and reserves memory for its response; apply could not reject the write for either
+// limit. It estimates both from the local replica, so it misses writes that are not applied yet. For a remote shard, the
+// provider makes these checks. The caller calls release when the write has an outcome.
+func reserve(ctx context.Context, d dataShard, kind shard.Kind, request proto.Message) (release func(), _ error) {
 	m := budget.MeterOf(ctx)
-	if d.remote() != nil || m == nil && c.kind != shard.KindTxn {
-		return l.Write(ctx, c.precondition, c.kind, c.request)
+	if d.remote() != nil || m == nil && kind != shard.KindTxn {
+		return func() {}, nil
 	}
 	v := d.replica().View()
-	size, heavy, err := v.EstimateWrite(ctx, AsTxn(c.request), m.Most())
+	size, heavy, err := v.EstimateWrite(ctx, AsTxn(request), m.Most())
 	v.Close()
 	switch {
 	case errors.Is(err, mvcc.ErrReplaced):
@@ -41,14 +41,14 @@ func writeReserved(ctx context.Context, l leader.Leader, d dataShard, c command)
 	if err := m.Charge(ctx, size); err != nil {
 		return nil, err
 	}
-	if heavy {
-		turn, err := d.replica().scans.Acquire(ctx, 1)
-		if err != nil {
-			return nil, err
-		}
-		defer turn.Release()
+	if !heavy {
+		return func() {}, nil
 	}
-	return l.Write(ctx, c.precondition, c.kind, c.request)
+	turn, err := d.replica().scans.Acquire(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	return turn.Release, nil
 }
 
 // estimator is View.Estimate or View.EstimateWrite.

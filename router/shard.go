@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router/leader"
@@ -69,6 +70,8 @@ type shardLeadership interface {
 type shardWriter interface {
 	// call calls fn with the leader, and retries within the request timeout while nothing was applied.
 	call(ctx context.Context, fn func(context.Context, leader.Leader) error) error
+	// write passes commands to the leader l, which call has found.
+	write(ctx context.Context, l leader.Leader, commands []shard.Command, mode shard.WaitMode) []raft.Outcome
 	// batchable reports whether a request suits a batch: as far as this node knows, the leader can queue it without contacting
 	// another shard.
 	batchable(request proto.Message) bool

@@ -93,6 +93,10 @@ func (s *localShard) call(ctx context.Context, fn func(context.Context, leader.L
 	return s.calls.Call(ctx, fn)
 }
 
+func (s *localShard) write(ctx context.Context, l leader.Leader, commands []shard.Command, mode shard.WaitMode) []raft.Outcome {
+	return l.Write(ctx, commands, mode)
+}
+
 func (s *localShard) batchable(request proto.Message) bool { return s.Batchable(request) }
 
 func (s *localShard) upTo(ctx context.Context, fn func(context.Context, leader.Leader) (uint64, error)) error {

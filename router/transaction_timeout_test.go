@@ -42,12 +42,12 @@ type unreliableLeader struct {
 	p *unreliablePrimary
 }
 
-func (l unreliableLeader) Take(ctx context.Context, g *shard.Precondition, step *shard.Step) (any, error) {
-	result, err := l.Leader.Take(ctx, g, step)
-	if err == nil && step.Decision != nil && !l.p.decided.Swap(true) {
-		err = l.p.respond(ctx)
+func (l unreliableLeader) Write(ctx context.Context, commands []shard.Command, mode shard.WaitMode) []raft.Outcome {
+	outcomes := l.Leader.Write(ctx, commands, mode)
+	if step := commands[0].Step; outcomes[0].Err == nil && step != nil && step.Decision != nil && !l.p.decided.Swap(true) {
+		outcomes[0].Err = l.p.respond(ctx)
 	}
-	return result, err
+	return outcomes
 }
 
 func (l unreliableLeader) Abort(ctx context.Context, id commit.ID) (commit.Outcome, error) {

@@ -78,9 +78,9 @@ func (nd *testNode) sendAs(tb testing.TB, g Precondition, kind Kind, request pro
 	tb.Helper()
 	var err error
 	if g.Epoch == 0 {
-		_, err = nd.data.Write(tb.Context(), nil, kind, request)
+		_, err = WriteOne(tb.Context(), nd.data, nil, kind, request)
 	} else {
-		_, err = nd.data.Write(tb.Context(), &g, kind, request)
+		_, err = WriteOne(tb.Context(), nd.data, &g, kind, request)
 	}
 	return err
 }

@@ -48,7 +48,7 @@ func benchApplyLocks(b *testing.B, g *Precondition, ownLease bool) {
 	defer c.close()
 	nd, _ := c.leader(0)
 	nd.data.Connect(deadShards{})
-	granted, err := nd.data.Write(b.Context(), nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: benchSession, TTL: 3600})
+	granted, err := WriteOne(b.Context(), nd.data, nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: benchSession, TTL: 3600})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func BenchmarkForwardLock(b *testing.B) {
 	for b.Loop() {
 		for i, request := range []proto.Message{acquire, release} {
 			payload, _ := raft.EncodeRequest(request)
-			if _, err := (&Sent{Kind: kinds[i], Request: payload}).request(); err != nil {
+			if _, err := (&Command{Kind: kinds[i], Request: payload}).Message(); err != nil {
 				b.Fatal(err)
 			}
 		}

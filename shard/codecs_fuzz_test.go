@@ -35,10 +35,10 @@ func FuzzCommandCodecs(f *testing.F) {
 	f.Add((&commit.Decision{Shares: []commit.Share{{ShardID: 2, Ops: ops}}}).Append(nil))
 	f.Add(commit.AppendFinishes(nil, []commit.Finish{{Rev: 5, Ops: ops}}))
 	f.Add(commit.AppendIDs(nil, commit.ID{}))
-	f.Add((&Sent{Term: 3, Precondition: &Precondition{}, Kind: 1, Request: []byte("request")}).Append(nil))
+	f.Add((&Command{Term: 3, Precondition: &Precondition{}, Kind: 1, Request: []byte("request")}).Append(nil))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		fuzztest.BoundAllocation(t, len(input))
-		checkCodec(t, input, CutSent, (*Sent).Append)
+		checkCodec(t, input, CutCommand, (*Command).Append)
 		checkCodec(t, input, commit.DecodePrepare, (*commit.Prepare).Append)
 		checkCodec(t, input, commit.DecodeDecision, (*commit.Decision).Append)
 		checkCodec(t, input, commit.DecodeIDs, func(ids *[]commit.ID, b []byte) []byte { return commit.AppendIDs(b, *ids...) })

@@ -19,7 +19,7 @@ import (
 
 func (nd *testNode) put(tb testing.TB, key string, id int64) int64 {
 	tb.Helper()
-	r, err := nd.data.Write(tb.Context(), nil, KindPut, &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: id})
+	r, err := WriteOne(tb.Context(), nd.data, nil, KindPut, &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: id})
 	if err != nil {
 		tb.Fatalf("put %s: %v", key, err)
 	}
@@ -28,7 +28,7 @@ func (nd *testNode) put(tb testing.TB, key string, id int64) int64 {
 
 func (nd *testNode) grant(tb testing.TB, id, ttl int64) {
 	tb.Helper()
-	if _, err := nd.data.Write(tb.Context(), nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
+	if _, err := WriteOne(tb.Context(), nd.data, nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 		tb.Fatalf("grant %d: %v", id, err)
 	}
 }
@@ -127,7 +127,7 @@ func TestRenewalAgainstExpiry(t *testing.T) {
 				}
 				time.Sleep(5 * time.Millisecond)
 			}
-			if _, err := nd.data.Write(t.Context(), nil, KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 100 + round}); err != nil && !errors.Is(err, lease.ErrNotFound) {
+			if _, err := WriteOne(t.Context(), nd.data, nil, KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 100 + round}); err != nil && !errors.Is(err, lease.ErrNotFound) {
 				t.Fatal(err)
 			}
 		}
@@ -258,7 +258,7 @@ func TestDataComesWithASnapshot(t *testing.T) {
 		}
 		c.handOver(f)
 		c.leaderAmong(0, f)
-		if _, err := f.data.Write(t.Context(), nil, KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 7}); err != nil {
+		if _, err := WriteOne(t.Context(), f.data, nil, KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 7}); err != nil {
 			t.Fatal(err)
 		}
 		if n := f.count(t, "k/", "k0"); n != 1 {
@@ -283,7 +283,7 @@ func TestCompactionComesWithASnapshot(t *testing.T) {
 		a.data.physicalCompactor.mu.Lock()
 		a.data.physicalCompactor.running = true
 		a.data.physicalCompactor.mu.Unlock()
-		if _, err := a.data.Write(t.Context(), nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
+		if _, err := WriteOne(t.Context(), a.data, nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -319,7 +319,7 @@ func TestPhysicalCompactionGoesOnAfterReload(t *testing.T) {
 		rev := nd.put(t, "k", 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if _, err := nd.data.Write(ctx, nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
+		if _, err := WriteOne(ctx, nd.data, nil, KindCompact, &pb.CompactionRequest{Revision: rev}); err != nil {
 			t.Fatal(err)
 		}
 		if err := nd.data.AwaitPhysicalCompaction(ctx, rev); err != nil {
@@ -357,7 +357,7 @@ func TestGrantsAreAtomic(t *testing.T) {
 		nd, _ := c.leader(0)
 		nd.grant(t, 1, 100)
 		for name, second := range map[string]int64{"a taken ID": 1, "the same ID twice": 2} {
-			_, err := nd.data.Write(t.Context(), nil, KindLeaseGrants, &lockcmd.Grants{Leases: []*lockcmd.Lease{{Id: 2, Ttl: 5}, {Id: second, Ttl: 5}}})
+			_, err := WriteOne(t.Context(), nd.data, nil, KindLeaseGrants, &lockcmd.Grants{Leases: []*lockcmd.Lease{{Id: 2, Ttl: 5}, {Id: second, Ttl: 5}}})
 			if !errors.Is(err, lease.ErrExists) || nd.data.leases.Len() != 1 {
 				t.Errorf("%s: %v, with %d leases", name, err, nd.data.leases.Len())
 			}

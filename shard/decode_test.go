@@ -24,10 +24,10 @@ func TestDeclinedRequestsUseTheGeneratedCodec(t *testing.T) {
 		KindTxn: &pb.TxnRequest{Compare: []*pb.Compare{{Key: key, RangeEnd: key}}}, KindLock: &lockcmd.Command{Key: key},
 	} {
 		payload, _ := raft.EncodeRequest(m)
-		if got, err := (&Sent{Kind: kind, Request: payload}).request(); err != nil || !proto.Equal(got, m) {
+		if got, err := (&Command{Kind: kind, Request: payload}).Message(); err != nil || !proto.Equal(got, m) {
 			t.Errorf("kind %d changed in a round trip: %v", kind, err)
 		}
-		if _, err := (&Sent{Kind: kind, Request: append(payload, 15<<3, 1)}).request(); !errors.Is(err, keys.ErrNewer) {
+		if _, err := (&Command{Kind: kind, Request: append(payload, 15<<3, 1)}).Message(); !errors.Is(err, keys.ErrNewer) {
 			t.Errorf("kind %d with an unknown field: %v", kind, err)
 		}
 	}

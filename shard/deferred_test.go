@@ -29,7 +29,7 @@ func TestWaiterSharesTheNextEntry(t *testing.T) {
 		enter := func(key string) <-chan error {
 			entered := make(chan error, 1)
 			go func() {
-				_, err := nd.data.Write(t.Context(), nil, KindTxn, enqueueTxn(key))
+				_, err := WriteOne(t.Context(), nd.data, nil, KindTxn, enqueueTxn(key))
 				entered <- err
 			}()
 			synctest.Wait()

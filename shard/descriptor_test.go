@@ -43,10 +43,10 @@ func TestLogWithoutDescriptor(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := nd.data.Write(ctx, nil, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
+		if _, err := WriteOne(ctx, nd.data, nil, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("put before the first shape: %v", err)
 		}
-		if _, err := nd.data.Write(ctx, &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
+		if _, err := WriteOne(ctx, nd.data, &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("guarded put before the first shape: %v", err)
 		}
 		c.descriptor(nd)

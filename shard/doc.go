@@ -5,7 +5,7 @@
 //	AuthBarrier   the auth epoch barrier for users' writes
 //	Precondition  a write's authorization precondition
 //	Descriptor    the shard descriptor: owned positions and source of revisions
-//	Sent          a command forwarded to a leader on another node
+//	Command       a request or a transaction step on its way to the leader
 //	Step          a Prepare or decision of a cross-shard transaction
 //
 // The apply_*.go files are deterministic. DESIGN.md maps the files to the protocols.

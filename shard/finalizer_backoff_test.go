@@ -52,7 +52,7 @@ func (s *failingShards) expire(t *testing.T, first, last int64, registered uint6
 	t.Helper()
 	var ids []int64
 	for id := first; id <= last; id++ {
-		if _, err := s.owner.Write(t.Context(), nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 1000}); err != nil {
+		if _, err := WriteOne(t.Context(), s.owner, nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 1000}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.owner.Register(t.Context(), id, registered); err != nil {

@@ -80,10 +80,10 @@ func (nd *testNode) grantWithKeys(t *testing.T, dir string, first, last, ttl int
 	for client := range int64(clients) {
 		g.Go(func() error {
 			for id := first + client; id <= last; id += clients {
-				if _, err := nd.data.Write(t.Context(), nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
+				if _, err := WriteOne(t.Context(), nd.data, nil, KindLeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 					return err
 				}
-				if _, err := nd.data.Write(t.Context(), nil, KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%d", dir, id), Lease: id}); err != nil {
+				if _, err := WriteOne(t.Context(), nd.data, nil, KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%d", dir, id), Lease: id}); err != nil {
 					return err
 				}
 			}

@@ -91,7 +91,7 @@ func TestObserverHearsOfEverything(t *testing.T) {
 		c, nd, o := observed(t)
 		defer c.close()
 		write := func(kind Kind, r proto.Message) error {
-			_, err := nd.data.Write(t.Context(), nil, kind, r)
+			_, err := WriteOne(t.Context(), nd.data, nil, kind, r)
 			return err
 		}
 		for _, step := range []struct {
@@ -103,7 +103,7 @@ func TestObserverHearsOfEverything(t *testing.T) {
 				"saved": 1, "bytes": 10, "committed": 1, "Put rejected=false": 1,
 			}},
 			{"guarded put", func() error {
-				_, err := nd.data.Write(t.Context(), &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")})
+				_, err := WriteOne(t.Context(), nd.data, &Precondition{}, KindPut, &pb.PutRequest{Key: []byte("k")})
 				return err
 			}, map[string]int{"Put rejected=false": 1}},
 			{"delete", func() error { return write(KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")}) }, map[string]int{
@@ -174,7 +174,7 @@ func TestPendingAndFailed(t *testing.T) {
 	outcome := make(chan error, 1)
 	nd.r.Between(func() {
 		go func() {
-			_, err := nd.data.Write(ctx, nil, KindPut, &pb.PutRequest{Key: []byte("k")})
+			_, err := WriteOne(ctx, nd.data, nil, KindPut, &pb.PutRequest{Key: []byte("k")})
 			outcome <- err
 		}()
 		await(t, func() bool { return nd.r.Pending() == 1 })

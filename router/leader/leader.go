@@ -6,12 +6,8 @@ package leader
 
 import (
 	"context"
-	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
-	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
@@ -23,33 +19,14 @@ import (
 // A call is made once. If it finds no leader or certainly had no effect, it returns raft.ErrNotLeader or
 // raft.ErrNotApplied. A write with an unknown outcome returns raft.ErrTimeout.
 type Leader interface {
+	shard.Writer
 	leases
 	transactions
-	Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (result any, err error)
-	WriteBatch(ctx context.Context, commands []shard.Sent, requests []proto.Message) []raft.Outcome
 	Confirm(ctx context.Context) (index uint64, err error)
 	CommitBound(ctx context.Context) (index uint64, err error)
 	CloseRevision(ctx context.Context, rev int64, reads []keys.Span) (index uint64, err error)
 	Raise(ctx context.Context, f shard.AuthBarrier) (index uint64, err error)
 	CompactTo(ctx context.Context, rev int64) error
-}
-
-// FailAll returns the outcomes of a batch whose commands all have the same error.
-func FailAll(commands []shard.Sent, err error) []raft.Outcome {
-	return slices.Repeat([]raft.Outcome{{Err: err}}, len(commands))
-}
-
-// Unbatched is embedded by a Leader that takes only single writes and renewals.
-type Unbatched struct{}
-
-// WriteBatch proposes nothing.
-func (Unbatched) WriteBatch(_ context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
-	return FailAll(commands, raft.ErrWouldWait)
-}
-
-// RenewBatch renews nothing.
-func (Unbatched) RenewBatch(context.Context, shard.AuthEpoch, []int64) (ttls []int64, err error) {
-	return nil, raft.ErrWouldWait
 }
 
 var _ Leader = (*shard.Data)(nil)
@@ -66,9 +43,8 @@ type leases interface {
 	ReleaseLeases(ctx context.Context, refs []lease.Ref) (released []lease.Ref, err error)
 }
 
-// transactions has the steps of cross-shard transactions.
+// transactions has the calls that end cross-shard transactions.
 type transactions interface {
-	Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (result any, err error)
 	Finish(ctx context.Context, list []commit.Finish) error
 	Abort(ctx context.Context, id commit.ID) (commit.Outcome, error)
 	ResolveTransaction(ctx context.Context, id commit.ID) (commit.Outcome, error)
@@ -99,8 +75,6 @@ type Providers interface {
 // and returns a write's result. A read barrier returns shard.ErrFrozen if the shard is frozen.
 type Provider interface {
 	Leader
-	// WriteMany is WriteBatch in one call.
-	WriteMany(ctx context.Context, commands []shard.Sent) []raft.Outcome
 	// Query reads the replica. Its errors are those of an idempotent call of a Leader.
 	Query(ctx context.Context, q *provider.Query) (*provider.Answer, error)
 }

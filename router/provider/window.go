@@ -72,14 +72,6 @@ func (w *Window) NoteBatch(latency time.Duration) {
 	w.lowerFloorLocked(latency)
 }
 
-// NoteSingle records the latency of a write that has traveled alone. It may have waited for a key lock, so it can only
-// lower the floor.
-func (w *Window) NoteSingle(latency time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lowerFloorLocked(latency)
-}
-
 func (w *Window) lowerFloorLocked(latency time.Duration) {
 	switch age := time.Since(w.since); {
 	case age >= 2*floorPeriod:

@@ -18,7 +18,7 @@ func entering(t *testing.T, w *Window, full <-chan struct{}) time.Duration {
 func fullWindow(t *testing.T, lowest, recent time.Duration) *Window {
 	t.Helper()
 	w := new(Window)
-	w.NoteSingle(lowest)
+	w.lowerFloorLocked(lowest)
 	w.NoteBatch(recent)
 	for range windowBatches {
 		if waited := entering(t, w, nil); waited != 0 {

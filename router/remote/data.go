@@ -124,11 +124,6 @@ func (l *shardCalls) call(ctx context.Context, repeatable bool, method byte, arg
 	return l.roundTrip(ctx, repeatable, request)
 }
 
-// Take sends a step of a transaction to the leader. This node's replica reports the outcome.
-func (l *remoteLeader) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
-	return l.data.ForwardStep(ctx, l.forward, g, s)
-}
-
 // Finish calls the leader's Finish.
 func (l *shardCalls) Finish(ctx context.Context, list []commit.Finish) error {
 	_, err := l.call(ctx, true, methodFinish, func(dst []byte) []byte { return commit.AppendFinishes(dst, list) })
@@ -162,7 +157,7 @@ func (l *Leaders) Open(ctx context.Context, id commit.ID) bool {
 }
 
 // forward hands a command of this node to the leader.
-func (l *remoteLeader) forward(ctx context.Context, s shard.Sent) error {
+func (l *remoteLeader) forward(ctx context.Context, s shard.Command) error {
 	_, err := l.call(ctx, false, methodForward, s.Append)
 	return err
 }

@@ -126,13 +126,13 @@ func (s *Server) serveData(ctx context.Context, m *method, r *reader) ([]byte, e
 }
 
 func serveForward(d *shard.Data, r *reader) action {
-	sent, err := shard.CutSent(r.rest)
+	sent, err := shard.CutCommand(r.rest)
 	r.rest = nil
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return dst, d.WriteForwarded(ctx, sent)
+		return dst, failureOf(d.Write(ctx, []shard.Command{sent}, shard.MayWait)[0])
 	}
 }
 

@@ -3,15 +3,11 @@ package remote
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"runtime"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/coalesce"
-	"github.com/latchkey-db/latchkey/router/leader"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
@@ -24,48 +20,38 @@ type forwardTarget struct {
 }
 
 type forwarded struct {
-	sent     shard.Sent
+	sent     shard.Command
 	expected *raft.Expected
-	// index is the command's among the expected ones, and lone says that there is no other.
+	// index is the command's among the expected ones.
 	index int
-	lone  bool
 }
 
 // Size returns the length of the encoded request.
 func (f forwarded) Size() int { return len(f.sent.Request) }
 
-// Write puts a request through the leader's log. This node's replica reports the outcome.
-func (l *remoteLeader) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
-	if l.data.Batchable(request) && proto.Size(request) <= coalesce.MaxCommandBytes {
-		if result, err := l.writeInBatch(ctx, g, kind, request); !errors.Is(err, raft.ErrWouldWait) {
-			return result, err
-		}
+// Write puts commands through the leader's log. This node's replica reports the outcomes.
+func (l *remoteLeader) Write(ctx context.Context, commands []shard.Command, mode shard.WaitMode) []raft.Outcome {
+	if mode == shard.NoWait {
+		return l.join(ctx, commands)
 	}
-	return l.data.Forward(ctx, l.forward, g, kind, request)
+	return shard.InOrder(commands, func(c shard.Command) raft.Outcome { return l.data.Forward(ctx, c, l.forward) })
 }
 
-func (l *remoteLeader) writeInBatch(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
-	return shard.ForwardBy(request, func(payload []byte) (any, error) {
-		o := l.WriteBatch(ctx, []shard.Sent{{Precondition: g, Kind: kind, Request: payload}}, nil)[0]
-		return o.Result, o.Err
-	})
-}
-
-// WriteBatch sends small commands together with those of other callers.
-func (l *remoteLeader) WriteBatch(ctx context.Context, commands []shard.Sent, _ []proto.Message) []raft.Outcome {
+// join sends commands together with those of other callers.
+func (l *remoteLeader) join(ctx context.Context, commands []shard.Command) []raft.Outcome {
 	e, err := l.data.Replica().Expect(len(commands))
 	if err != nil {
-		return leader.FailAll(commands, err)
+		return shard.FailAll(commands, err)
 	}
 	joined, err := l.forwarder.Add(forwardTarget{l.data, l.node}, (*forwardSender)(l), len(commands), func(i int) forwarded {
 		s := commands[i]
 		s.ID, s.Term = e.ID(i), e.Term
-		return forwarded{s, e, i, len(commands) == 1}
+		return forwarded{s, e, i}
 	})
 	defer func() { joined.Leave(ctx.Err() != nil) }()
 	if err != nil {
 		e.Forget()
-		return leader.FailAll(commands, err)
+		return shard.FailAll(commands, err)
 	}
 	return e.Await(ctx)
 }
@@ -86,11 +72,6 @@ func (s *forwardSender) Gather(context.Context, <-chan struct{}) {
 func (s *forwardSender) Send(ctx context.Context, commands []forwarded) {
 	l := (*remoteLeader)(s)
 	l.data.Replica().Stall("aimed")
-	// This call may wait for a key lock, which would delay a caller's other commands.
-	if c := &commands[0]; len(commands) == 1 && c.lone {
-		c.expected.Sent(c.index, l.forward(ctx, c.sent))
-		return
-	}
 	for i, err := range l.forwardMany(ctx, commands) {
 		commands[i].expected.Sent(commands[i].index, err)
 	}
@@ -100,7 +81,7 @@ func (s *forwardSender) Send(ctx context.Context, commands []forwarded) {
 func (l *remoteLeader) forwardMany(ctx context.Context, commands []forwarded) []error {
 	errs := make([]error, len(commands))
 	r, err := l.call(ctx, false, methodForwardMany, func(dst []byte) []byte {
-		return appendCommands(dst, len(commands), func(i int) *shard.Sent { return &commands[i].sent })
+		return appendCommands(dst, len(commands), func(i int) *shard.Command { return &commands[i].sent })
 	})
 	for err == nil && len(r.rest) > 0 {
 		if i, answer := r.uvarint(), r.bytes(); r.bad || i >= uint64(len(errs)) {
@@ -121,8 +102,8 @@ func (l *remoteLeader) forwardMany(ctx context.Context, commands []forwarded) []
 func serveForwardMany(d *shard.Data, r *reader) action {
 	commands := cutCommands(r)
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		for i, err := range d.WriteForwardedBatch(ctx, commands) {
-			if err != nil {
+		for i, o := range d.Write(ctx, commands, shard.NoWait) {
+			if err := failureOf(o); err != nil {
 				dst = appendBytes(binary.AppendUvarint(dst, uint64(i)), failedAnswer(err))
 			}
 		}
@@ -130,8 +111,17 @@ func serveForwardMany(d *shard.Data, r *reader) action {
 	}
 }
 
+// failureOf returns nil for a forwarded command that has applied, even if apply rejected it: the gateway takes the result from
+// its own replica.
+func failureOf(o raft.Outcome) error {
+	if o.Applied {
+		return nil
+	}
+	return o.Err
+}
+
 // appendCommands encodes a batch of n commands.
-func appendCommands(dst []byte, n int, command func(i int) *shard.Sent) []byte {
+func appendCommands(dst []byte, n int, command func(i int) *shard.Command) []byte {
 	const perCommand = 32 // its length, ID, term and kind
 	size := 0
 	for i := range n {
@@ -147,13 +137,13 @@ func appendCommands(dst []byte, n int, command func(i int) *shard.Sent) []byte {
 }
 
 // cutCommands reads what appendCommands wrote.
-func cutCommands(r *reader) []shard.Sent {
+func cutCommands(r *reader) []shard.Command {
 	count := r.count(1)
 	if count > coalesce.MaxCommands {
 		count, r.bad = 0, true
 	}
-	return list(r, count, func() shard.Sent {
-		s, err := shard.CutSent(r.bytes())
+	return list(r, count, func() shard.Command {
+		s, err := shard.CutCommand(r.bytes())
 		r.bad = r.bad || err != nil
 		return s
 	})

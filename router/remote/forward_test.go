@@ -44,7 +44,7 @@ func TestForwardBatchResponses(t *testing.T) {
 }
 
 func TestForwardBatchRequests(t *testing.T) {
-	command := appendBytes(nil, (&shard.Sent{Kind: shard.KindPut}).Append(nil))
+	command := appendBytes(nil, (&shard.Command{Kind: shard.KindPut}).Append(nil))
 	batch := func(declared uint64, present int) []byte {
 		return append(binary.AppendUvarint(nil, declared), bytes.Repeat(command, present)...)
 	}

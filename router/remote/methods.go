@@ -137,7 +137,7 @@ var methods = [256]method{
 	methodProvider:  providerMethod(methodProvider),
 	methodWrite:     {wrapped: serveWrite},
 	methodQuery:     {}, // ProviderServer.carryOut serves it from the local replica
-	methodWriteMany: {}, // ProviderServer.carryOut serves it
+	methodWriteMany: {wrapped: serveWriteMany},
 	methodPiece:     providerMethod(methodPiece),
 	methodMetered:   providerMethod(methodMetered),
 

@@ -127,7 +127,7 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 		names[number] = name
 	}
 	for number, m := range &methods {
-		served := m.node != nil || m.data != nil || m.wrapped != nil || number == int(methodQuery) || number == int(methodWriteMany)
+		served := m.node != nil || m.data != nil || m.wrapped != nil || number == int(methodQuery)
 		if name, declared := names[number]; served != declared {
 			t.Errorf("method %d %s: served %t, declared %t", number, name, served, declared)
 		}
@@ -138,7 +138,7 @@ func TestEachMethodHasItsOwnRow(t *testing.T) {
 func TestMethodsThatAProviderPassesOn(t *testing.T) {
 	want := []byte{
 		methodConfirm, methodCloseRevision, methodRaise, methodCompactTo, methodRenew, methodTimeToLive, methodAwaitEnded, methodRegister,
-		methodDrop, methodFinish, methodAbort, methodResolveTransaction, methodRenewAhead, methodReleaseLeases, methodWrite,
+		methodDrop, methodFinish, methodAbort, methodResolveTransaction, methodRenewAhead, methodReleaseLeases, methodWrite, methodWriteMany,
 	}
 	for number, m := range &methods {
 		if wrapped := m.wrapped != nil; wrapped != slices.Contains(want, byte(number)) {

@@ -33,33 +33,35 @@ func (h Providers) Provider(to provider.Target, shardID uint64, note func(*provi
 // remoteProvider is a replica on another node.
 type remoteProvider struct {
 	shardCalls
-	leader.Unbatched
 }
 
-// Write has the provider put a request through the log, and returns the result.
-func (h *remoteProvider) Write(ctx context.Context, g *shard.Precondition, kind shard.Kind, request proto.Message) (any, error) {
-	payload, err := raft.EncodeRequest(request)
-	if err != nil {
-		return nil, err
+// Write has the provider put commands through the log, and returns their outcomes.
+func (h *remoteProvider) Write(ctx context.Context, commands []shard.Command, mode shard.WaitMode) []raft.Outcome {
+	if mode == shard.NoWait {
+		return h.writeTogether(ctx, commands)
 	}
-	return h.metered(ctx).write(ctx, shard.Sent{Precondition: g, Kind: kind, Request: payload})
+	return shard.InOrder(commands, func(c shard.Command) raft.Outcome { return h.writeAlone(ctx, c) })
 }
 
-// Take has the provider take a step of a transaction, and returns the result.
-func (h *remoteProvider) Take(ctx context.Context, g *shard.Precondition, s *shard.Step) (any, error) {
-	return h.write(ctx, s.Sent(g))
-}
-
-func (h *remoteProvider) write(ctx context.Context, s shard.Sent) (any, error) {
-	r, err := h.call(ctx, false, methodWrite, s.Append)
+func (h *remoteProvider) writeAlone(ctx context.Context, c shard.Command) raft.Outcome {
+	to := h
+	if !c.IsStep() {
+		to = h.metered(ctx)
+	}
+	r, err := to.call(ctx, false, methodWrite, c.Append)
 	if err != nil {
-		return nil, err
+		return raft.Outcome{Err: err}
 	}
 	result, err := cutWriteResult(&r)
 	if err != nil {
-		return nil, openOutcome(err)
+		return raft.Outcome{Err: openOutcome(err)}
 	}
-	return result, nil
+	return raft.Outcome{Result: result}
+}
+
+// RenewBatch renews nothing: a gateway without a replica renews each lease separately.
+func (*remoteProvider) RenewBatch(context.Context, shard.AuthEpoch, []int64) (ttls []int64, err error) {
+	return nil, raft.ErrWouldWait
 }
 
 // CommitBound is of use only with a local replica. A gateway without one queries the provider for a scoped barrier.

@@ -2,24 +2,24 @@ package remote
 
 import (
 	"context"
+	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/leader"
-	"github.com/latchkey-db/latchkey/router/provider"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
-// WriteMany has the provider put several small requests through the log, and returns their outcomes.
-func (h *remoteProvider) WriteMany(ctx context.Context, commands []shard.Sent) []raft.Outcome {
+// writeTogether has the provider put several small requests through the log, and returns their outcomes.
+func (h *remoteProvider) writeTogether(ctx context.Context, commands []shard.Command) []raft.Outcome {
 	r, err := h.call(ctx, false, methodWriteMany, func(dst []byte) []byte {
-		return appendCommands(dst, len(commands), func(i int) *shard.Sent { return &commands[i] })
+		return appendCommands(dst, len(commands), func(i int) *shard.Command { return &commands[i] })
 	})
 	if err != nil {
-		return leader.FailAll(commands, err)
+		return shard.FailAll(commands, err)
 	}
 	outcomes := list(&r, len(commands), func() raft.Outcome { return outcomeOf(r.bytes()) })
 	if r.done() != nil {
-		return leader.FailAll(commands, openOutcome(errMalformed))
+		return shard.FailAll(commands, openOutcome(errMalformed))
 	}
 	return outcomes
 }
@@ -37,18 +37,17 @@ func outcomeOf(answer []byte) raft.Outcome {
 	return raft.Outcome{Result: result}
 }
 
-// writeMany is the provider's side of WriteMany. The response has, for each command, what methodWrite would return.
-func (s *ProviderServer) writeMany(ctx context.Context, shardID uint64, r *reader) (body []byte, _ provider.Status, _ error) {
+// serveWriteMany is the provider's side of writeTogether. The response has, for each command, what methodWrite would return.
+func serveWriteMany(l leader.Leader, r *reader) action {
 	commands := cutCommands(r)
-	if err := r.done(); err != nil {
-		return nil, s.providing.Status(shardID), err
+	return func(ctx context.Context, dst []byte) ([]byte, error) {
+		return appendOutcomes(dst, l.Write(ctx, commands, shard.NoWait)), nil
 	}
-	outcomes, status, err := s.providing.WriteMany(ctx, shardID, commands)
-	if err != nil {
-		return nil, status, err
-	}
+}
+
+func appendOutcomes(body []byte, outcomes []raft.Outcome) []byte {
 	const perResult = 64
-	body = append(make([]byte, 0, 1+perResult*len(outcomes)), codeOK)
+	body = slices.Grow(body, perResult*len(outcomes))
 	var one []byte
 	for _, o := range outcomes {
 		err := o.Err
@@ -60,5 +59,5 @@ func (s *ProviderServer) writeMany(ctx context.Context, shardID uint64, r *reade
 		}
 		body = appendBytes(body, one)
 	}
-	return body, status, nil
+	return body
 }

@@ -32,7 +32,7 @@ func TestWriteManyResponses(t *testing.T) {
 		"too few":       {ok(declined), unknown},
 	} {
 		h := remoteProvider{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
-		for i, o := range h.WriteMany(t.Context(), make([]shard.Sent, len(tc.want))) {
+		for i, o := range h.Write(t.Context(), make([]shard.Command, len(tc.want)), shard.NoWait) {
 			if !errors.Is(o.Err, tc.want[i]) || (o.Result == nil) == (o.Err == nil) {
 				t.Errorf("%s: write %d got %v and %v, want %v", name, i, o.Result, o.Err, tc.want[i])
 			}

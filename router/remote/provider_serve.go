@@ -134,9 +134,6 @@ func (s *ProviderServer) carryOut(ctx context.Context, shardID uint64, method by
 		}
 		return body, status, err
 	}
-	if method == methodWriteMany {
-		return s.writeMany(ctx, shardID, r)
-	}
 	call := s.methods[method].wrapped
 	if call == nil {
 		return nil, s.providing.Status(shardID), unknownMethod(method)
@@ -153,17 +150,17 @@ func (s *ProviderServer) carryOut(ctx context.Context, shardID uint64, method by
 }
 
 func serveWrite(l leader.Leader, r *reader) action {
-	sent, err := shard.CutSent(r.rest)
+	sent, err := shard.CutCommand(r.rest)
 	r.rest = nil
 	return func(ctx context.Context, dst []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		result, err := sent.Deliver(ctx, l)
-		if err != nil {
-			return nil, err
+		o := l.Write(ctx, []shard.Command{sent}, shard.MayWait)[0]
+		if o.Err != nil {
+			return nil, o.Err
 		}
-		return appendWriteResult(dst, result)
+		return appendWriteResult(dst, o.Result)
 	}
 }
 

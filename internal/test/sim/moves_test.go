@@ -73,7 +73,7 @@ func (c *cluster) writeOnce(rnd *rand.Rand, written []string) []string {
 	ctx, cancel := context.WithTimeout(p.ctx, time.Second)
 	defer cancel()
 	if d := p.local.Get(id); d != nil && d.Descriptor().HasDescriptor() {
-		if _, err := d.Write(ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte(key)}); err == nil && !p.dead.Load() {
+		if _, err := shard.WriteOne(ctx, d, nil, shard.KindPut, &pb.PutRequest{Key: []byte(key)}); err == nil && !p.dead.Load() {
 			return append(written, key)
 		}
 	}

@@ -42,7 +42,7 @@ func (c *cluster) sessionOnA() int64 {
 // proposing makes one attempt at a command on node 1, without a gateway's checks.
 func (c *cluster) proposing(g *shard.Precondition, command *lockcmd.Command) *later[*lockcmd.Result] {
 	return meanwhile(func() (*lockcmd.Result, error) {
-		got, err := c.node(1).shards()[shardA].Write(c.ctx, g, shard.KindLock, command)
+		got, err := shard.WriteOne(c.ctx, c.node(1).shards()[shardA], g, shard.KindLock, command)
 		result, _ := got.(*lockcmd.Result)
 		return result, err
 	})
@@ -134,10 +134,10 @@ func TestAcquireRenewsOnlyInItsTerm(t *testing.T) {
 
 func TestAcquireRenewsNothingForAnEarlierTerm(t *testing.T) {
 	bubble(t, func(c *cluster) {
-		sent := shard.Sent{Term: c.node(1).replica(shardA).Serving(), Kind: shard.KindLock}
+		sent := shard.Command{Term: c.node(1).replica(shardA).Serving(), Kind: shard.KindLock}
 		c.place(shardA, c.nodes[1])
 		sent.Request = writeOf(renewingCommand("a", c.sessionOnA())).Payload
-		if err := c.node(2).shards()[shardA].WriteForwarded(c.ctx, sent); !errors.Is(err, raft.ErrNotLeader) {
+		if err := c.node(2).shards()[shardA].Write(c.ctx, []shard.Command{sent}, shard.MayWait)[0].Err; !errors.Is(err, raft.ErrNotLeader) {
 			c.tb.Errorf("a command that its gateway has given up: %v", err)
 		}
 	})

@@ -128,7 +128,7 @@ func TestDelayedVerdictKeepsItsRegistration(t *testing.T) {
 		p.grant(c.tb, id, 100)
 		_, resume := c.stallOnce(1, shardB, "registered")
 		put := meanwhile(func() (any, error) {
-			return p.shards()[shardB].Write(c.ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x"), Lease: id})
+			return shard.WriteOne(c.ctx, p.shards()[shardB], nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x"), Lease: id})
 		})
 		time.Sleep(idleTime)
 		resume()
@@ -141,7 +141,7 @@ func TestPreparedTransactionKeepsItsShadow(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		id, a := c.idleLease(100), c.attempt(1)
 		c.withoutLeader(shardC)
-		_, err := a.leader(shardB).Take(c.ctx, nil, &shard.Step{Prepare: &commit.Prepare{
+		_, err := shard.WriteStep(c.ctx, a.leader(shardB), nil, &shard.Step{Prepare: &commit.Prepare{
 			ID: a.id, Age: a.age, Open: a.open, Primary: shardC, Writes: keys.NewSet(keys.Point([]byte("b/y"))), Leases: []int64{id},
 		}})
 		if err != nil {
@@ -208,7 +208,7 @@ func TestRevocationDoesNotPrecedeTheDeletionOnADroppedShard(t *testing.T) {
 		p.hang(t, id, "a/x", "b/x")
 		reached, resume := c.stallOnce(1, shardA, "numbers")
 		revoke := meanwhile(func() (any, error) {
-			return p.shards()[shardA].Write(c.ctx, nil, shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id})
+			return shard.WriteOne(c.ctx, p.shards()[shardA], nil, shard.KindLeaseRevokeHere, &pb.LeaseRevokeRequest{ID: id})
 		})
 		<-reached
 		p.deleteKey(t, "b/x")

@@ -105,7 +105,7 @@ func TestDriverSplitsSpreadsAndMerges(t *testing.T) {
 				for pause(load, 200*time.Millisecond) {
 					id := c.node(1).cluster.State().Map.Owner(keys.Position(key))
 					if p := c.leads(id); p != nil {
-						_, _ = p.local.Get(id).Write(load, nil, shard.KindPut, &pb.PutRequest{Key: key}) // a frozen shard refuses
+						_, _ = shard.WriteOne(load, p.local.Get(id), nil, shard.KindPut, &pb.PutRequest{Key: key}) // a frozen shard refuses
 					}
 				}
 			})

@@ -82,14 +82,14 @@ func TestReleasesFindRoomInAFullQueue(t *testing.T) {
 		fill(raft.Ordinary)
 		bounded, cancel := context.WithTimeout(c.ctx, time.Second)
 		defer cancel()
-		if _, err := d.Write(bounded, nil, shard.KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrTooManyRequests) {
+		if _, err := shard.WriteOne(bounded, d, nil, shard.KindPut, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, raft.ErrTooManyRequests) {
 			c.tb.Fatalf("the queue is not full: %v", err)
 		}
 		admitted := []*later[any]{
 			meanwhile(func() (any, error) {
-				return d.Write(c.ctx, nil, shard.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")})
+				return shard.WriteOne(c.ctx, d, nil, shard.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")})
 			}),
-			meanwhile(func() (any, error) { return d.Write(c.ctx, nil, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id}) }),
+			meanwhile(func() (any, error) { return shard.WriteOne(c.ctx, d, nil, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id}) }),
 		}
 		synctest.Wait()
 		fill(raft.Release)

@@ -24,13 +24,8 @@ import (
 
 // leaderCalls makes each call that the router makes of a shard's leader, by name.
 var leaderCalls = map[string]func(context.Context, leader.Leader) error{
-	"WriteBatch": func(ctx context.Context, l leader.Leader) error {
-		put := &pb.PutRequest{Key: []byte("a/batched")}
-		payload, _ := raft.EncodeRequest(put)
-		return l.WriteBatch(ctx, []shard.Sent{{Kind: shard.KindPut, Request: payload}}, []proto.Message{put})[0].Err
-	},
 	"Write": func(ctx context.Context, l leader.Leader) error {
-		_, err := l.Write(ctx, nil, shard.KindLeaseGrant, &pb.LeaseGrantRequest{ID: idOfProof, TTL: 60})
+		_, err := shard.WriteOne(ctx, l, nil, shard.KindLeaseGrant, &pb.LeaseGrantRequest{ID: idOfProof, TTL: 60})
 		return err
 	},
 	"Confirm": func(ctx context.Context, l leader.Leader) error {
@@ -55,7 +50,7 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 		if _, err := l.RenewAhead(ctx, 0, heldOfProof); err != nil {
 			return err
 		}
-		_, err := l.Write(ctx, nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/ahead")})
+		_, err := shard.WriteOne(ctx, l, nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/ahead")})
 		return err
 	},
 	"TimeToLive": func(ctx context.Context, l leader.Leader) error {
@@ -74,13 +69,6 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 	"Drop": func(ctx context.Context, l leader.Leader) error {
 		return l.Drop(ctx, []lease.Ref{{ID: 7, Incarnation: 7}})
 	},
-	"Take": func(ctx context.Context, l leader.Leader) error {
-		id := commit.ID{Node: 3, Boot: 1, Counter: forwarded.Add(1)}
-		_, err := l.Take(ctx, nil, &shard.Step{Prepare: &commit.Prepare{
-			ID: id, Primary: shardA, Writes: keys.NewSet(keys.Point(fmt.Append([]byte("a/taken"), id.Counter))),
-		}})
-		return err
-	},
 	"Finish": func(ctx context.Context, l leader.Leader) error {
 		return l.Finish(ctx, []commit.Finish{{ID: commit.ID{Node: 3, Counter: 1}, Rev: 1}})
 	},
@@ -94,17 +82,32 @@ var leaderCalls = map[string]func(context.Context, leader.Leader) error{
 	},
 }
 
-// writeCalls makes the other calls by which a leader is asked to write.
+// writeCalls makes the other kinds of writes.
 var writeCalls = map[string]func(context.Context, *shard.Data) error{
-	"WriteForwarded": func(ctx context.Context, d *shard.Data) error {
+	"step": func(ctx context.Context, d *shard.Data) error {
+		id := commit.ID{Node: 3, Boot: 1, Counter: forwarded.Add(1)}
+		_, err := shard.WriteStep(ctx, d, nil, &shard.Step{Prepare: &commit.Prepare{
+			ID: id, Primary: shardA, Writes: keys.NewSet(keys.Point(fmt.Append([]byte("a/taken"), id.Counter))),
+		}})
+		return err
+	},
+	"Write without waiting": func(ctx context.Context, d *shard.Data) error {
+		c, err := shard.NewCommand(nil, shard.KindPut, &pb.PutRequest{Key: []byte("a/batched")})
+		if err != nil {
+			return err
+		}
+		return d.Write(ctx, []shard.Command{c}, shard.NoWait)[0].Err
+	},
+	"forwarded Write": func(ctx context.Context, d *shard.Data) error {
 		request, err := proto.Marshal(&pb.PutRequest{Key: []byte("a/forwarded")})
 		if err != nil {
 			return err
 		}
-		return d.WriteForwarded(ctx, shard.Sent{ID: raft.CommandID{Gateway: 1, Sequence: forwarded.Add(1)}, Kind: shard.KindPut, Request: request})
+		c := shard.Command{ID: raft.CommandID{Gateway: 1, Sequence: forwarded.Add(1)}, Kind: shard.KindPut, Request: request}
+		return d.Write(ctx, []shard.Command{c}, shard.MayWait)[0].Err
 	},
 	"guarded Write": func(ctx context.Context, d *shard.Data) error {
-		_, err := d.Write(ctx, &shard.Precondition{}, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: idOfProof})
+		_, err := shard.WriteOne(ctx, d, &shard.Precondition{}, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: idOfProof})
 		return err
 	},
 }

@@ -46,8 +46,8 @@ func (c *cluster) countProviderWrites(to uint64, batch func(n int) interference)
 
 func undisturbed(int) interference { return interference{} }
 
-// keepWriting keeps one write to shard B in flight, so that further ones join batches. It waits for a key lock until end.
-func (c *cluster) keepWriting(gate *process) (end func()) {
+// blockWrite starts a put of b/x, which waits for a key lock until end.
+func (c *cluster) blockWrite(gate *process) (end func()) {
 	holder := c.attempt(1)
 	holder.prepared(shardA, shardB)
 	waiting := gate.putting(c.ctx, "b/x", "")
@@ -76,12 +76,6 @@ func throughEachProvider(t *testing.T, fn func(c *cluster, gate *process, provid
 func TestRemoteWritesShareCalls(t *testing.T) {
 	throughEachProvider(t, func(c *cluster, gate *process, provider uint64) {
 		made := c.countProviderWrites(provider, undisturbed)
-		for range 3 {
-			gate.put(c.tb, "b/lone", "")
-		}
-		if single, batches := made.single.made(), made.batches.made(); single != 3 || batches != 0 {
-			c.tb.Errorf("a lone client made %d single calls and %d batches", single, batches)
-		}
 		writes := make([]*router.Write, 2*coalesce.MaxCommands)
 		for i := range writes {
 			writes[i] = enqueue(fmt.Sprint("b/group/", i), 0)
@@ -102,7 +96,6 @@ func TestRemoteBatchIsRepeatedOnlyIfUnsent(t *testing.T) {
 	for name, fault := range map[string]interference{"unsent": {refuse: true}, "lost response": {forget: true}} {
 		t.Run(name, func(t *testing.T) {
 			gateway(t, func(c *cluster, gate *process) {
-				defer c.keepWriting(gate)()
 				c.countProviderWrites(0, func(n int) interference {
 					if n == 1 {
 						return fault
@@ -136,7 +129,7 @@ func TestRemoteBatchKeepsOutcomesApart(t *testing.T) {
 	throughEachProvider(t, func(c *cluster, gate *process, provider uint64) {
 		large, kv := strings.Repeat("v", 100<<10), direct.To(gate.router)
 		gate.put(c.tb, "b/large", large)
-		end := c.keepWriting(gate)
+		end := c.blockWrite(gate)
 		made := c.countProviderWrites(provider, undisturbed)
 		free, blocked := gate.puttingMany(c.ctx, 10, ""), gate.putting(c.ctx, "b/x", "")
 		replaced := meanwhile(func() (*pb.PutResponse, error) {
@@ -164,7 +157,6 @@ func TestRemoteBatchTakesOnlyRegisteredLeases(t *testing.T) {
 	throughEachProvider(t, func(c *cluster, gate *process, provider uint64) {
 		ids := c.leasesAt(shardA, 2)
 		gate.grant(c.tb, ids[0], 100)
-		defer c.keepWriting(gate)()
 		made := c.countProviderWrites(provider, undisturbed)
 		for i, step := range []struct {
 			lease           int64
@@ -204,7 +196,6 @@ func (c *cluster) slowBatches(gate *process) *providerCalls {
 
 func TestRemoteBatchGrowsWhileTheWindowIsFull(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
-		defer c.keepWriting(gate)()
 		made, began := c.slowBatches(gate), time.Now()
 		ctx, cancel := context.WithCancel(c.ctx)
 		cancelled := gate.putting(ctx, "b/cancelled", "")
@@ -230,12 +221,11 @@ func TestFullWindowDelaysNoOtherShard(t *testing.T) {
 		c.placeAll(c.nodes[1])
 		gate := c.node(1)
 		gate.put(c.tb, "b/ready", "")
-		defer c.keepWriting(gate)()
 		made := c.slowBatches(gate)
 		gate.put(c.tb, "a/ready", "")
 		began := time.Now()
 		err := gate.write(c.ctx, router.Grouped, enqueue("a/1", 0), enqueue("a/2", 0))
-		if took := time.Since(began); err != nil || made.batches.made() != 4 || took > 20*time.Millisecond {
+		if took := time.Since(began); err != nil || made.batches.made() != 5 || took > 20*time.Millisecond {
 			c.tb.Errorf("got %v after %v and %d batches", err, took, made.batches.made())
 		}
 	})

@@ -196,7 +196,7 @@ func TestRenewalWaitsForItsGrant(t *testing.T) {
 func TestRenewalWaitsForAFreezeOrAnAuthChange(t *testing.T) {
 	for want, propose := range map[error]func(context.Context, *shard.Data) (any, error){
 		shard.ErrFrozen: func(ctx context.Context, d *shard.Data) (any, error) {
-			return d.Write(ctx, nil, shard.KindFreeze, &reshardcmd.Step{Reshard: 1})
+			return shard.WriteOne(ctx, d, nil, shard.KindFreeze, &reshardcmd.Step{Reshard: 1})
 		},
 		shard.ErrOutdated: func(ctx context.Context, d *shard.Data) (any, error) {
 			return d.Raise(ctx, shard.AuthBarrier{Epoch: 1, Closed: true})

@@ -104,7 +104,7 @@ func (c *cluster) silenceSystem() {
 
 // command proposes a command at a shard's leader.
 func (c *cluster) command(id uint64, kind shard.Kind, m proto.Message) error {
-	_, err := c.leader(c.ctx, id).local.Get(id).Write(c.ctx, nil, kind, m)
+	_, err := shard.WriteOne(c.ctx, c.leader(c.ctx, id).local.Get(id), nil, kind, m)
 	return err
 }
 

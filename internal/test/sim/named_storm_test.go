@@ -92,7 +92,7 @@ func TestLineOfWaitersIsBounded(t *testing.T) {
 		leader, puts := c.leads(shardB).local.Get(shardB), make([]*later[any], bound+beyond)
 		for i := range puts {
 			puts[i] = meanwhile(func() (any, error) {
-				return leader.Write(t.Context(), nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")})
+				return shard.WriteOne(t.Context(), leader, nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")})
 			})
 		}
 		time.Sleep(10 * time.Millisecond)

@@ -107,7 +107,7 @@ func (a *attempt) leader(shardID uint64) *shard.Data {
 
 // prepare has a shard hold the attempt's key there.
 func (a *attempt) prepare(shardID uint64) error {
-	_, err := a.leader(shardID).Take(a.c.tb.Context(), nil, &shard.Step{Patient: true, Prepare: &commit.Prepare{
+	_, err := shard.WriteStep(a.c.tb.Context(), a.leader(shardID), nil, &shard.Step{Patient: true, Prepare: &commit.Prepare{
 		ID: a.id, Age: a.age, Open: a.open, Primary: shardA, Writes: keys.NewSet(keys.Point([]byte(a.keys[shardID]))),
 	}})
 	return err
@@ -131,7 +131,7 @@ func (a *attempt) put(shardID uint64) commit.Ops {
 // decide has the home commit the attempt.
 func (a *attempt) decide() (rev int64, err error) {
 	d := &commit.Decision{ID: a.id, Shares: []commit.Share{{ShardID: shardA, Ops: a.put(shardA)}, {ShardID: shardB, Ops: a.put(shardB)}}}
-	result, err := a.leader(shardA).Take(a.c.tb.Context(), nil, &shard.Step{Decision: d})
+	result, err := shard.WriteStep(a.c.tb.Context(), a.leader(shardA), nil, &shard.Step{Decision: d})
 	out, _ := result.(commit.Outcome)
 	return out.Rev, err
 }

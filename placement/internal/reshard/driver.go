@@ -180,7 +180,7 @@ func (d *Driver) write(ctx context.Context, replica *shard.Data, kind shard.Kind
 		},
 	}
 	return caller.Call(ctx, func(ctx context.Context, l leader.Leader) error {
-		_, err := l.Write(ctx, nil, kind, command)
+		_, err := shard.WriteOne(ctx, l, nil, kind, command)
 		return err
 	})
 }

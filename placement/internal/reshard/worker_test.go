@@ -64,7 +64,7 @@ func TestWorkerNeedsItsOwnFreeze(t *testing.T) {
 			{shard.KindThaw, earlier, false, false},
 			{shard.KindFreeze, own, true, true},
 		} {
-			_, err := d.Write(t.Context(), nil, step.kind, &reshardcmd.Step{Reshard: step.reshard})
+			_, err := shard.WriteOne(t.Context(), d, nil, step.kind, &reshardcmd.Step{Reshard: step.reshard})
 			check(t, err)
 			if frozen, froze := d.Frozen(), w.froze(d); frozen != step.frozen || froze != step.froze {
 				t.Errorf("%+v: frozen %t, by this worker %t", step, frozen, froze)
