@@ -36,9 +36,6 @@ func (m *Member) StartSystem() (err error) {
 		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
 		RestoredVersion: restoredVersion(m.c.Identity()), SharedVersion: m.sharedVersion, KeepLimit: m.c.Backups != nil,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
-		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
-			return remote.Witness(ctx, m.Network, node)
-		},
 	})
 	if err != nil {
 		return err

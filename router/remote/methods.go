@@ -16,8 +16,6 @@ const (
 	methodSystemConfirm byte = 2
 	methodAsk           byte = 3
 	methodCheckClaims   byte = 4
-	// methodWitness is served by every replica.
-	methodWitness byte = 5
 	// methodAskConfined is methodAsk for revisions that change only the requesting shard. If it requests none,
 	// the response includes the shards' activity.
 	methodAskConfined byte = 6
@@ -109,7 +107,6 @@ var methods = [256]method{
 	methodSystemConfirm: systemMethod((*Server).systemConfirm),
 	methodAsk:           oracleMethod(methodAsk),
 	methodCheckClaims:   systemMethod((*Server).checkClaims),
-	methodWitness:       systemMethod((*Server).witness),
 	methodAskConfined:   oracleMethod(methodAskConfined),
 	methodAskShared:     oracleMethod(methodAskShared),
 

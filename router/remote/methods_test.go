@@ -20,7 +20,6 @@ var pinnedNumbers = map[string]int{
 	"methodSystemConfirm":      2,
 	"methodAsk":                3,
 	"methodCheckClaims":        4,
-	"methodWitness":            5,
 	"methodAskConfined":        6,
 	"methodAskShared":          7,
 	"methodForward":            16,
@@ -69,7 +68,7 @@ var pinnedNumbers = map[string]int{
 }
 
 // retiredNumbers belonged to methods of earlier releases, and must not be used again.
-var retiredNumbers = []int{27, 60, 79}
+var retiredNumbers = []int{5, 27, 60, 79}
 
 // declaredNumbers returns the package's constants whose names start with "method". They must all be in methods.go.
 func declaredNumbers(t *testing.T) map[string]int {

@@ -18,7 +18,6 @@ var proofs = map[byte]string{
 	methodAsk:                "a proof of leadership in the term of the numbers, which the question may be",
 	methodAskShared:          "the same as for methodAsk",
 	methodAskConfined:        "the same as for methodAsk",
-	methodWitness:            "the asked replica's log, which has a term before it votes in it",
 	methodForwardMany:        "the log, as its origin applies it",
 	methodForward:            "the log, as its origin applies it",
 	methodCheckClaims:        "a proof of leadership in the term that noted who has numbers",

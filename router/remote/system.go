@@ -76,12 +76,6 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 	if voted != (raft.Voted{}) {
 		request = binary.AppendUvarint(binary.AppendUvarint(request, voted.ReplicaID), voted.Term)
 	}
-	if witnesses := slices.DeleteFunc(voted.Witnesses[:], func(id uint64) bool { return id == 0 }); len(witnesses) > 0 {
-		request = binary.AppendUvarint(request, uint64(len(witnesses)))
-		for _, id := range witnesses {
-			request = binary.AppendUvarint(request, id)
-		}
-	}
 	r, err := l.roundTrip(ctx, true, request)
 	if err != nil {
 		return b, err
@@ -140,16 +134,6 @@ func (r *reader) activity() *raft.Activity {
 		a.Last[i] = a.Floor + r.varint()
 	}
 	return a
-}
-
-// Witness returns the term of a node's replica of the system shard.
-func Witness(ctx context.Context, mesh Mesh, node uint64) (raft.Voted, error) {
-	r, err := ask(ctx, mesh, node, []byte{methodWitness})
-	if err != nil {
-		return raft.Voted{}, err
-	}
-	voted := raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
-	return voted, r.done()
 }
 
 // CheckClaims asks the oracle about claims.
@@ -211,14 +195,6 @@ func (s *Server) systemConfirm(ctx context.Context, _ *reader) ([]byte, error) {
 	return indexed(s.System.Confirm)(ctx, []byte{codeOK})
 }
 
-func (s *Server) witness(context.Context, *reader) ([]byte, error) {
-	if s.SystemLog == nil {
-		return nil, raft.ErrNotLeader
-	}
-	voted := s.SystemLog.Voted()
-	return binary.AppendUvarint(binary.AppendUvarint([]byte{codeOK}, voted.ReplicaID), voted.Term), nil
-}
-
 func (s *Server) checkClaims(ctx context.Context, r *reader) ([]byte, error) {
 	claims := list(r, r.count(4), func() raft.Claim { return raft.Claim{Leading: r.leading(), Since: r.since()} })
 	if err := r.done(); err != nil {
@@ -253,9 +229,6 @@ func (s *Server) askOracle(ctx context.Context, method byte, r *reader) ([]byte,
 	var voted raft.Voted
 	if len(r.rest) > 0 {
 		voted = raft.Voted{ReplicaID: r.uvarint(), Term: r.uvarint()}
-	}
-	if len(r.rest) > 0 {
-		copy(voted.Witnesses[:], list(r, r.count(1), r.uvarint))
 	}
 	if err := r.done(); err != nil {
 		return nil, errMalformed

@@ -87,7 +87,6 @@ func TestSystemCallsTravel(t *testing.T) {
 		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{}},
-		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7, Witnesses: [raft.MaxWitnesses]uint64{2, 300}}},
 	} {
 		b, err := l.Ask(t.Context(), asks.count, asks.by, asks.voted)
 		if want := fmt.Sprintf("ask %d by %v, voted %v", asks.count, asks.by, asks.voted); b != there.block || err != nil || there.heard != want {
@@ -111,21 +110,13 @@ func TestUnnamedRequestForNumbers(t *testing.T) {
 	}
 }
 
-// recording keeps the last request.
-type recording struct{ request []byte }
-
-func (r *recording) Call(_ context.Context, _ uint64, request []byte) ([]byte, error) {
-	r.request = request
-	return nil, peer.ErrUnsent
-}
-
-// An oracle of release 45a4d84 rejects any byte after the term.
-func TestRequestWithoutWitnessesKeepsItsFormat(t *testing.T) {
-	mesh := new(recording)
-	l := &systemLeader{client: client{mesh: mesh, node: 2, over: t.Context()}}
-	_, _ = l.Ask(t.Context(), 3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7})
-	if want := []byte{methodAsk, 3, 4, 5, 6, 7}; string(mesh.request) != string(want) {
-		t.Errorf("sent %v, want %v", mesh.request, want)
+// Release 1.3 can append the IDs of further voters. The oracle must not count them, and confirms its leadership instead.
+func TestFurtherVotersAreIgnored(t *testing.T) {
+	there := &oneLeader{}
+	_, d := systemAt(t, there)
+	_, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3, 4, 5, 6, 7, 2, 8, 9}))
+	if err != nil || there.heard != "ask 3 by {4 5 false <nil>}, voted {6 7}" {
+		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }
 

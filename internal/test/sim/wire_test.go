@@ -91,7 +91,7 @@ var _ peer.Network = mesh{}
 // methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
 var methodNames = map[byte]string{
 	16: "Write", 17: "Confirm", 18: "CloseRevision", 19: "Raise", 20: "CompactTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "CheckClaims", 5: "Witness", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "ResolveTransaction", 32: "RenewAhead", 33: "ReleaseLeases", promises: "CloseRevisions", waits: "Waits", open: "Open",
+	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "CheckClaims", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "ResolveTransaction", 32: "RenewAhead", 33: "ReleaseLeases", promises: "CloseRevisions", waits: "Waits", open: "Open",
 	49: "Write", 50: "Query", 51: "Piece", 52: "WriteMany", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage", 130: "Poll",
 	reportMethod: "Report", placementMethod: "Placement",
 }
