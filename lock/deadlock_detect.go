@@ -73,7 +73,7 @@ func (s *Service) otherNodes() []uint64 {
 	if s.peers == nil {
 		return nil
 	}
-	return s.peers.Nodes()
+	return s.peers.Others()
 }
 
 // calls returns the calls on this node that must fail for a deadlock.

@@ -8,14 +8,6 @@ import (
 	"github.com/latchkey-db/latchkey/internal/deadlock"
 )
 
-// Peers are the other nodes of the cluster, which have waiters of their own.
-type Peers interface {
-	// Nodes returns their IDs.
-	Nodes() []uint64
-	// Waits calls Service.Waits on one of them. It returns when the response arrives, or can no longer arrive.
-	Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error)
-}
-
 // Bounds of a search. Clients beyond them are not known to wait.
 const (
 	// maxAsked is the number of clients that a search queries.
@@ -83,7 +75,7 @@ func (q *search) ask(clients []string) {
 	for _, node := range q.nodes {
 		q.s.asking(node, true)
 		q.s.life.Go(func(ctx context.Context) {
-			waits, err := q.s.peers.Waits(ctx, node, clients)
+			waits, err := waitsMethod.Call(ctx, q.s.peers, node, clients)
 			q.s.asking(node, false)
 			answers <- answer{node, waits, err}
 		})

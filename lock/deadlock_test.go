@@ -45,7 +45,7 @@ type peer struct {
 	self int
 }
 
-func (p peer) Nodes() (others []uint64) {
+func (p peer) Others() (others []uint64) {
 	for i := range p.n.all {
 		if i != p.self {
 			others = append(others, uint64(i))
@@ -54,7 +54,20 @@ func (p peer) Nodes() (others []uint64) {
 	return others
 }
 
-func (p peer) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
+func (p peer) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+	return respondWithWaits(ctx, node, request, p.waits)
+}
+
+// respondWithWaits serves a request for waits. An error of waits is one of the mesh.
+func respondWithWaits(
+	ctx context.Context, node uint64, request []byte, waits func(context.Context, uint64, []string) ([]deadlock.Wait, error),
+) ([]byte, error) {
+	return waitsMethod.Respond(ctx, request[1:], func(ctx context.Context, clients []string) ([]deadlock.Wait, error) {
+		return waits(ctx, node, clients)
+	})
+}
+
+func (p peer) waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
 	p.n.questions.Add(1)
 	p.n.names.Add(int64(len(clients)))
 	p.n.to[node].Add(1)
@@ -608,9 +621,13 @@ type endless struct {
 	questions, names, refused int
 }
 
-func (*endless) Nodes() []uint64 { return []uint64{7, 8} }
+func (*endless) Others() []uint64 { return []uint64{7, 8} }
 
-func (p *endless) Waits(_ context.Context, node uint64, clients []string) (waits []deadlock.Wait, err error) {
+func (p *endless) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+	return respondWithWaits(ctx, node, request, p.waits)
+}
+
+func (p *endless) waits(_ context.Context, node uint64, clients []string) (waits []deadlock.Wait, err error) {
 	if node == 8 {
 		p.refused++
 		return nil, errors.New("no")
@@ -634,7 +651,7 @@ func TestSearchIsBounded(t *testing.T) {
 			c := e.config()
 			c.Peers = p
 			s := New(c)
-			s.search(p.Nodes()).follow([]string{"a"})
+			s.search(p.Others()).follow([]string{"a"})
 			s.Close()
 			if p.questions > maxSteps || p.names > maxAsked || p.questions < maxSteps && p.names < maxAsked {
 				t.Errorf("%d questions for %d clients", p.questions, p.names)

@@ -60,7 +60,8 @@ func (e *env) openService(l *local, m *member.Member, mesh *peer.Mesh) (*service
 	}
 	s := &service{routed: r, admin: admin, server: server, ports: l.clients}
 	e.shutdown.add(stopAPI, func() { immediately(s.drain) })
-	m.Answer(e.metrics.Locks.Receive, e.metrics.Expiries.Serve)
+	e.metrics.Locks.ServePeers(&m.Calls)
+	e.metrics.Expiries.ServePeers(&m.Calls)
 	e.vitals.Start(e.metrics.Registry)
 	e.shutdown.add(stopReporting, e.vitals.Close)
 	return s, nil
@@ -109,7 +110,7 @@ func (e *env) newServer(l *local, r routed, admin *admin.Service) (*api.Server, 
 		MaxConcurrentStreams: c.MaxConcurrentStreams, ElectionTimeout: c.ElectionTimeout, RequestTimeout: e.requestTimeout(),
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
-		LockMetrics: e.metrics.Locks, Expiries: e.metrics.Expiries, Peers: m.LockPeers(), SlowRequest: c.SlowRequest,
+		LockMetrics: e.metrics.Locks, Expiries: e.metrics.Expiries, Peers: m.Peers(), SlowRequest: c.SlowRequest,
 	}
 	if l.tracer != nil {
 		cfg.Tracing, cfg.CallTracing = l.tracer.Handler(), l.tracer.Calls

@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/leadership"
 	"github.com/latchkey-db/latchkey/placement/vitals"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/shard"
@@ -64,6 +65,8 @@ type Node struct {
 	SystemHost, DataHost *raft.Host
 	Cluster              *system.Cluster
 	Oracle               raft.Oracle
+	// Calls receives the handlers of the service's peer calls.
+	Calls *peercall.Table
 	// First maps replica IDs to the cluster's first nodes. It is empty on a node that joined later.
 	First map[uint64]uint64
 	// Leaders returns a client of the data shards on other nodes.

@@ -1,14 +1,11 @@
 package placement
 
 import (
-	"context"
-
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/placement/internal/driver"
 	"github.com/latchkey-db/latchkey/placement/internal/members"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
 	"github.com/latchkey-db/latchkey/placement/internal/sample"
-	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
 )
 
@@ -16,19 +13,14 @@ import (
 func (s *Service) startPlacement() {
 	s.reporter = reports.Start(reports.Config{
 		Self: s.c.Self, Board: s.c.Board, State: s.node.Cluster.State, Replicas: s.replicas.Running, Advise: sample.New(s.c.Board).Advise,
-		Condition: s.condition, CPU: s.c.CPU, Changed: s.changed,
-		Send: func(ctx context.Context, node uint64, report []byte) error {
-			return remote.SendReport(ctx, s.node.Network, node, report)
-		},
+		Condition: s.condition, CPU: s.c.CPU, Changed: s.changed, Mesh: s.node.Network,
 	})
 	if s.c.ManualPlacement {
 		return
 	}
 	s.driver = driver.Start(driver.Config{
 		Cluster: s.node.Cluster, Board: s.c.Board, Reshard: s.resharder, Timeout: s.c.Timeout, Log: s.c.Log, Probation: s.probation,
-		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
-			return remote.CallPlacement(ctx, s.node.Network, node, request)
-		},
+		Mesh: s.node.Network,
 	})
 }
 

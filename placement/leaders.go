@@ -5,7 +5,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/placement/internal/leadership"
-	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
 
 func (s *Service) newPolicy() *leadership.Policy {
@@ -28,19 +28,31 @@ func (s *Service) fastQuorum(voters []uint64) []uint64 {
 	return s.links.FastQuorum(voters)
 }
 
+// takeover is a leader's request that a node campaign for its shard. The term makes a late or duplicate request harmless.
+type takeover struct {
+	shardID uint64
+	from    raft.Leader
+}
+
+var takeOverMethod = peercall.Shard.Declare(61, "TakeOver", peercall.AnyNode, func(w *peercall.Wire, t *takeover) {
+	w.Uint(&t.shardID)
+	w.Uint(&t.from.ReplicaID)
+	w.Uint(&t.from.Term)
+}, peercall.Nothing)
+
 func (s *Service) askToTakeOver(ctx context.Context, node, shardID uint64, from raft.Leader) {
 	ctx, cancel := context.WithTimeout(ctx, s.c.Timeout)
 	defer cancel()
-	_ = remote.TakeOver(ctx, s.node.Network, node, shardID, from) // a later round retries
+	_, _ = takeOverMethod.Call(ctx, s.node.Network, node, takeover{shardID, from}) // a later round retries
 }
 
-// TakeOver is remote.Server.TakeOver. The term makes a late or duplicate request harmless.
-func (s *Service) TakeOver(shardID uint64, from raft.Leader) {
+func (s *Service) takeOver(_ context.Context, t takeover) (peercall.None, error) {
 	for _, r := range s.candidates() {
-		if r.ShardID() == shardID && r.Leader() == from && !s.Unfit() && !s.condition().Impaired() {
-			r.Campaign(from.ReplicaID)
+		if r.ShardID() == t.shardID && r.Leader() == t.from && !s.Unfit() && !s.condition().Impaired() {
+			r.Campaign(t.from.ReplicaID)
 		}
 	}
+	return peercall.None{}, nil
 }
 
 // startLeading starts the leader policy and fast failover.

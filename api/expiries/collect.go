@@ -3,55 +3,41 @@ package expiries
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
 
 // collectTimeout is how long Collect waits for another node.
 const collectTimeout = time.Second
 
-// Peers are the other nodes of the cluster.
-type Peers interface {
-	// Nodes returns their IDs.
-	Nodes() []uint64
-	// Expiries returns the result of a node's Log.Serve.
-	Expiries(ctx context.Context, node uint64) ([]byte, error)
-}
+// The response is diagnostics, which may be stale.
+var expiriesMethod = peercall.Node.Declare(122, "Expiries", peercall.AnyNode,
+	peercall.Nothing, (*peercall.Wire).Proto[*latchkeyv1.ListExpiriesResponse])
 
-// Serve returns this node's records for another node's Collect.
-func (l *Log) Serve() ([]byte, error) {
-	encoded, err := proto.Marshal(l.recent())
-	if err != nil {
-		return nil, fmt.Errorf("encode expiries: %w", err)
-	}
-	return encoded, nil
+// ServePeers serves this node's records to the Collect of other nodes.
+func (l *Log) ServePeers(t *peercall.Table) {
+	t.Serve(expiriesMethod, func(context.Context, peercall.None) (*latchkeyv1.ListExpiriesResponse, error) { return l.recent(), nil })
 }
 
 // Collect returns the records of all nodes, newest first. It checks no permissions. peers may be nil.
 // The caller must not change the holders.
-func (l *Log) Collect(ctx context.Context, peers Peers) *latchkeyv1.ListExpiriesResponse {
+func (l *Log) Collect(ctx context.Context, peers peercall.Peers) *latchkeyv1.ListExpiriesResponse {
 	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()
 	var nodes []uint64
 	if peers != nil {
-		nodes = peers.Nodes()
+		nodes = peers.Others()
 	}
 	responses := make([]*latchkeyv1.ListExpiriesResponse, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
 		asking.Go(func() {
-			resp := new(latchkeyv1.ListExpiriesResponse)
-			encoded, err := peers.Expiries(ctx, node)
-			if err == nil && proto.Unmarshal(encoded, resp) == nil {
-				responses[i] = resp
-			}
+			responses[i], _ = expiriesMethod.Call(ctx, peers, node, peercall.None{}) // a failure counts as a silent node
 		})
 	}
 	asking.Wait()

@@ -14,6 +14,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 	"github.com/latchkey-db/latchkey/lock"
 )
 
@@ -212,19 +213,19 @@ func TestRecordsAreBoundedByBytes(t *testing.T) {
 // cluster has the other nodes. A nil one is frozen.
 type cluster []*node
 
-func (c cluster) Nodes() (ids []uint64) {
+func (c cluster) Others() (ids []uint64) {
 	for i := range c {
 		ids = append(ids, uint64(i))
 	}
 	return ids
 }
 
-func (c cluster) Expiries(ctx context.Context, id uint64) ([]byte, error) {
+func (c cluster) Call(ctx context.Context, id uint64, request []byte) ([]byte, error) {
 	if c[id] == nil {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return c[id].Serve()
+	return peertest.Handle(ctx, c[id], request), nil
 }
 
 func TestCollectMergesReplicas(t *testing.T) {

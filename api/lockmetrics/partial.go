@@ -3,12 +3,14 @@ package lockmetrics
 //go:generate go run -C ../../tools ./protogen .. api/lockmetrics/batch.proto
 
 import (
-	"fmt"
+	"context"
 	"hash/maphash"
+	"maps"
 	"sort"
+	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
 
 const (
@@ -107,10 +109,25 @@ func (p *partial) endOf(e entry, token int64) *end {
 	return nil
 }
 
-// Flush returns an encoded batch for each of the other nodes that needs one. It must be called about once a
+// The request only feeds metrics.
+var shareMethod = peercall.Node.Declare(47, "LockMetrics", peercall.AnyNode, (*peercall.Wire).Proto[*Batch], peercall.Nothing)
+
+// ServePeers takes the holds and expiries that other nodes share.
+func (m *Metrics) ServePeers(t *peercall.Table) { t.Serve(shareMethod, m.receive) }
+
+// Share sends recent holds and expiries to the other nodes that need them. It must be called about once a
 // second while nodes may lack replicas. route returns the node that should measure the holds of a key, or 0
 // for this one; it is kept, and must not block.
-func (m *Metrics) Flush(others []uint64, route func(key string) uint64) map[uint64][]byte {
+func (m *Metrics) Share(ctx context.Context, peers peercall.Peers, route func(key string) uint64) {
+	var sending sync.WaitGroup
+	for node, b := range m.flush(peers.Others(), route) {
+		sending.Go(func() { _, _ = shareMethod.Call(ctx, peers, node, b) }) // a lost batch only lowers the counts
+	}
+	sending.Wait()
+}
+
+// flush returns a batch for each of the other nodes that needs one.
+func (m *Metrics) flush(others []uint64, route func(key string) uint64) map[uint64]*Batch {
 	batches := make(map[uint64]*Batch, len(others))
 	m.mu.Lock()
 	if m.partial == nil {
@@ -134,21 +151,13 @@ func (m *Metrics) Flush(others []uint64, route func(key string) uint64) map[uint
 			b.Holds = append(b.Holds, &RemoteHold{Lease: o.lease, Key: []byte(o.key), Token: o.token, Age: int64(time.Since(o.since))})
 		}
 	}
-	encoded := make(map[uint64][]byte)
-	for node, b := range batches {
-		if data, err := proto.Marshal(b); err == nil && len(data) > 0 {
-			encoded[node] = data
-		}
-	}
-	return encoded
+	maps.DeleteFunc(batches, func(_ uint64, b *Batch) bool { return len(b.Holds) == 0 && len(b.Expiries) == 0 })
+	return batches
 }
 
-// Receive takes a batch from another node's Flush.
-func (m *Metrics) Receive(encoded []byte) error {
-	now, b := time.Now(), new(Batch)
-	if err := proto.Unmarshal(encoded, b); err != nil {
-		return fmt.Errorf("read lock metrics: %w", err)
-	}
+// receive takes a batch from another node's Share.
+func (m *Metrics) receive(_ context.Context, b *Batch) (peercall.None, error) {
+	now := time.Now()
 	// The mutex is released in between, because replicas need it to apply commands.
 	for _, h := range b.GetHolds() {
 		m.adopt(entry{h.GetLease(), maphash.Bytes(m.seed, h.GetKey())}, hold{h.GetToken(), now.Add(-time.Duration(h.GetAge()))})
@@ -158,7 +167,7 @@ func (m *Metrics) Receive(encoded []byte) error {
 		m.expireLocked(e.GetLease(), now.Add(-time.Duration(e.GetAge())))
 		m.mu.Unlock()
 	}
-	return nil
+	return peercall.None{}, nil
 }
 
 // adopt measures a hold that another node has granted, and that may have ended already.

@@ -19,8 +19,8 @@ func nodes(t *testing.T) (gateway, holder, home *Metrics, exchange func()) {
 				}
 				return 2
 			}
-			for to, batch := range all[id].Flush([]uint64{id%3 + 1, (id+1)%3 + 1}, route) {
-				if err := all[to].Receive(batch); err != nil {
+			for to, batch := range all[id].flush([]uint64{id%3 + 1, (id+1)%3 + 1}, route) {
+				if _, err := all[to].receive(t.Context(), batch); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -67,7 +68,9 @@ func run(t *testing.T, test func(*cluster), quotas ...quota.Quota) {
 					}
 					return c
 				},
-				Call: func(ctx context.Context, node uint64, r []byte) ([]byte, error) { return c.nodes[node-1].Serve(ctx, r) },
+				Mesh: peertest.Mesh(func(ctx context.Context, node uint64, r []byte) ([]byte, error) {
+					return peertest.Handle(ctx, c.nodes[node-1], r), nil
+				}),
 			})
 			t.Cleanup(e.Close)
 			c.nodes = append(c.nodes, e)

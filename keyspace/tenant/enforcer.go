@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -31,8 +32,8 @@ type Config struct {
 	Replica func(shard uint64) Replica
 	// Leader returns the node that probably leads a shard, or 0.
 	Leader func(shard uint64) uint64
-	// Call passes a request to Enforcer.Serve on another node.
-	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
+	// Mesh reaches the other nodes.
+	Mesh peercall.Mesh
 	Log  *slog.Logger
 }
 

@@ -2,8 +2,6 @@ package tenant
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,60 +19,6 @@ const (
 	// client that retries rejected writes without a pause.
 	refreshDelay = 10 * time.Millisecond
 )
-
-// request is the peer message, in JSON. The response is a list with the usage of each of Prefixes.
-type request struct {
-	// Shard and Prefixes request a measurement.
-	Shard    uint64   `json:"shard,omitempty"`
-	Prefixes [][]byte `json:"prefixes,omitempty"`
-	// Node and Demand report the sender's recent puts per second.
-	Node   uint64   `json:"node,omitempty"`
-	Demand []demand `json:"demand,omitempty"`
-}
-
-type demand struct {
-	Prefix []byte  `json:"prefix"`
-	Rate   float64 `json:"rate"`
-}
-
-// Serve handles a request from the enforcer of another node.
-func (e *Enforcer) Serve(ctx context.Context, encoded []byte) ([]byte, error) {
-	var r request
-	if err := json.Unmarshal(encoded, &r); err != nil {
-		return nil, fmt.Errorf("decode quota request: %w", err)
-	}
-	if len(r.Prefixes) > 0 {
-		result, err := e.measureHere(ctx, r.Shard, r.Prefixes)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(result)
-	}
-	t := e.current()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, d := range r.Demand {
-		if a := t.accounts[string(d.Prefix)]; a != nil {
-			a.rate.peers[r.Node] = peerDemand{d.Rate, time.Now()}
-			a.rate.divide(a.limits.Rate)
-		}
-	}
-	return []byte("[]"), nil
-}
-
-func (e *Enforcer) call(ctx context.Context, node uint64, r request) (result []usage, _ error) {
-	if node == e.c.Self {
-		return e.measureHere(ctx, r.Shard, r.Prefixes)
-	}
-	encoded, err := json.Marshal(r)
-	if err == nil {
-		encoded, err = e.c.Call(ctx, node, encoded)
-	}
-	if err == nil {
-		err = json.Unmarshal(encoded, &result)
-	}
-	return result, err
-}
 
 // byShard groups accounts by their shards. Writes leave out the silent shards, so that they do not wait for them.
 func (e *Enforcer) byShard(accounts map[string]*account, withSilent bool) map[uint64][]*account {

@@ -2,17 +2,15 @@ package usage
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -57,8 +55,8 @@ type Config struct {
 	Settings func() system.PlacementRecord
 	// Replica returns the store from which this node serves a shard, or nil, and whether the replica knows a leader.
 	Replica func(shard uint64) (store Store, led bool)
-	// Call reaches Service.Serve on another node.
-	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
+	// Mesh reaches the other nodes.
+	Mesh peercall.Mesh
 }
 
 // Service measures one node, and combines the figures of all nodes.
@@ -105,32 +103,18 @@ type request struct {
 	Shard  uint64
 }
 
-// Serve handles the request of another node.
-func (s *Service) Serve(ctx context.Context, encoded []byte) ([]byte, error) {
-	var r request
-	if err := json.Unmarshal(encoded, &r); err != nil {
-		return nil, fmt.Errorf("decode usage request: %w", err)
-	}
-	part, err := s.measure(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-	return proto.Marshal(part)
-}
+// The response is statistics, which may be stale.
+var usageMethod = peercall.Node.Declare(121, "Usage", peercall.AnyNode,
+	(*peercall.Wire).JSON[request], (*peercall.Wire).Proto[*latchkeyv1.UsageReport])
+
+// ServePeers serves the reports of other nodes.
+func (s *Service) ServePeers(t *peercall.Table) { t.Serve(usageMethod, s.measure) }
 
 func (s *Service) ask(ctx context.Context, node uint64, r request) (*latchkeyv1.UsageReport, error) {
 	if node == s.c.Self {
 		return s.measure(ctx, r)
 	}
-	encoded, err := json.Marshal(r)
-	if err != nil {
-		return nil, err
-	}
-	if encoded, err = s.c.Call(ctx, node, encoded); err != nil {
-		return nil, err
-	}
-	part := new(latchkeyv1.UsageReport)
-	return part, proto.Unmarshal(encoded, part)
+	return usageMethod.Call(ctx, s.c.Mesh, node, r)
 }
 
 func (s *Service) measure(ctx context.Context, r request) (*latchkeyv1.UsageReport, error) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -117,7 +118,7 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 		s.c.Replica = func(uint64) (Store, bool) { return nil, false } // withdrawn
 		s.c.Nodes = func() map[uint64]string { return map[uint64]string{1: "full", 2: "gone", 3: "frozen", 4: "restarted"} }
 		s.c.Shards = func() []Shard { return []Shard{{ID: 2, Nodes: []uint64{1, 2, 3, 4}}, {ID: 3, Nodes: []uint64{2, 3}}} }
-		s.c.Call = func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+		s.c.Mesh = peertest.Mesh(func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 			switch node {
 			case 2:
 				return nil, errors.New("connection refused")
@@ -125,8 +126,8 @@ func TestReportNamesWhatIsMissing(t *testing.T) {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
-			return restarted.Serve(ctx, request)
-		}
+			return peertest.Handle(ctx, restarted, request), nil
+		})
 		const want = `earlier writes through "restarted" are missing: it started 0s ago
 the keys of shard 3 are missing: its nodes are down
 the writes through "frozen" are missing: it does not respond

@@ -15,6 +15,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
 
 // firstPause follows the first failure of a step. The members take their steps at about the same time.
@@ -30,9 +31,8 @@ type Cluster struct {
 	// Members returns the sorted IDs of all members, after a read barrier.
 	Members func(context.Context) ([]uint64, error)
 	Name    func(node uint64) string
-	// Attest and Propose call those methods of another member's Ring.
-	Attest  func(ctx context.Context, node uint64, nonce []byte) ([]byte, error)
-	Propose func(ctx context.Context, node uint64, publicKey []byte) ([]byte, error)
+	// Mesh reaches the other members.
+	Mesh peercall.Mesh
 	// Interval is the longest pause between two surveys, and Timeout bounds one.
 	Interval, Timeout time.Duration
 }
@@ -173,7 +173,7 @@ func joinObstacles(obstacles []string) error {
 // ask returns why a member fails the survey, or "".
 func (r *Ring) ask(ctx context.Context, c Cluster, node uint64, sole bool) string {
 	s, nonce := r.state.Load(), []byte(rand.Text())
-	switch got, err := c.Attest(ctx, node, nonce); {
+	switch got, err := attestMethod.Call(ctx, c.Mesh, node, nonce); {
 	case err != nil:
 		return c.Name(node) + " does not respond"
 	case len(got) == 0:

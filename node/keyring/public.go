@@ -117,7 +117,7 @@ func (r *Ring) askProposal(ctx context.Context, c Cluster, node uint64) (p propo
 	if err != nil {
 		return p, err.Error()
 	}
-	sealed, err := c.Propose(ctx, node, key.PublicKey().Bytes())
+	sealed, err := proposeMethod.Call(ctx, c.Mesh, node, key.PublicKey().Bytes())
 	if err != nil {
 		return p, c.Name(node) + " does not respond or runs an older release"
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 )
 
 const publicToken = "public"
@@ -67,22 +68,16 @@ func (c *openCluster) step(node uint64) error {
 	return r.step(c.t.Context(), Cluster{
 		Name: func(node uint64) string { return fmt.Sprint("n", node) }, Timeout: time.Minute,
 		Members: func(context.Context) ([]uint64, error) { return c.members, nil },
-		Attest: func(_ context.Context, node uint64, nonce []byte) ([]byte, error) {
+		Mesh: peertest.Mesh(func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 			if c.fails(node) {
 				return nil, errFault
 			}
-			return c.rings[node].Attest(nonce), nil
-		},
-		Propose: func(_ context.Context, node uint64, publicKey []byte) ([]byte, error) {
-			if c.fails(node) {
-				return nil, errFault
+			response := peertest.Handle(ctx, c.rings[node], request)
+			if bytes.Contains(response, []byte(c.rings[node].state.Load().wanted.Peer)) {
+				c.t.Error("a response has the node's key in plain text")
 			}
-			sealed, err := c.rings[node].Propose(publicKey)
-			if bytes.Contains(sealed, []byte(c.rings[node].state.Load().wanted.Peer)) {
-				c.t.Error("a proposal has its key in plain text")
-			}
-			return sealed, err
-		},
+			return response, nil
+		}),
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/datadir"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 )
 
 func secretOf(token string) datadir.Secret {
@@ -35,9 +36,9 @@ func newPair(t *testing.T) *pair {
 	p.Cluster = Cluster{
 		Name: func(node uint64) string { return fmt.Sprint("n", node) }, Timeout: time.Minute,
 		Members: func(context.Context) ([]uint64, error) { return []uint64{0, 1}, nil },
-		Attest: func(_ context.Context, node uint64, nonce []byte) ([]byte, error) {
-			return p.rings[node].Attest(nonce), nil
-		},
+		Mesh: peertest.Mesh(func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
+			return peertest.Handle(ctx, p.rings[node], request), nil
+		}),
 	}
 	for node := range uint64(2) {
 		p.disks[node].Current = secretOf("old")

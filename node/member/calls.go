@@ -3,49 +3,37 @@ package member
 import (
 	"context"
 	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/latchkey-db/latchkey/internal/deadlock"
+	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/remote"
 )
 
-// shardServer returns the server of the peer calls that need no router.
-func (m *Member) shardServer() remote.Server {
-	return remote.Server{
-		System: m.Cluster.Here(), SystemLog: m.Cluster.Replica(), Shard: m.Replicas.Get,
-		Unfit: m.Placement.Unfit, Report: m.Board.Receive, Probe: m.Placement.Probe,
-	}
-}
-
-// Answer serves all peer calls. The arguments are those of remote.Server.
-func (m *Member) Answer(lockMetrics func(batch []byte) error, expiries func() ([]byte, error)) {
-	s := m.shardServer()
-	s.Waits, s.LockMetrics, s.Expiries = m.Locks.Waits, lockMetrics, expiries
-	s.TakeOver = m.Placement.TakeOver
-	s.Open, s.Provider = m.Router.Coordinates, remote.NewProviderServer(m.Router.Providing(), m.Budgets)
-	if m.Placing != nil {
-		s.Placement = m.Placing.Serve
-	}
-	s.Quotas, s.RollbackChecked = m.Tenants.Serve, m.checkedRollback
-	s.Usage = m.Usage.Serve
-	m.handle(s)
-}
-
-func (m *Member) handle(s remote.Server) {
-	s.Missed, s.Attest, s.ProposeKey = m.Placement.Elector.Misses, m.c.Keyring.Attest, m.c.Keyring.Propose
-	s.Poll, s.Version = m.Placement.ServePolls, m.serveVersion
-	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return s.Handle(ctx, request) })
-}
-
 // Leaders returns the client of data shards on other nodes.
 func (m *Member) Leaders() *remote.Leaders {
-	return &remote.Leaders{
-		Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf,
-	}
+	return &remote.Leaders{Mesh: m.Network, Shard: m.Replicas.Get, NodeOf: m.Roster.NodeOf}
 }
+
+// Peers returns the other members. It may be called after Open.
+func (m *Member) Peers() peercall.Peers { return peers{m.Network, m.Roster} }
+
+type peers struct {
+	peercall.Mesh
+
+	roster *Roster
+}
+
+// Others returns the IDs of the other members.
+func (p peers) Others() []uint64 { return p.roster.others() }
+
+func (r *Roster) others() []uint64 {
+	return slices.DeleteFunc(r.Nodes(), func(node uint64) bool { return node == r.self })
+}
+
+// appliedMethod asks for the applied index of a node's replica, of a data shard or the system shard. A node that responds
+// is available to take over the leadership.
+var appliedMethod = peercall.Shard.Declare(26, "Applied", peercall.AnyNode, (*peercall.Wire).Uint[uint64], (*peercall.Wire).Uint[uint64])
 
 // appliedElections is how many election timeouts another node has to say how far it is.
 const appliedElections = 2
@@ -54,44 +42,20 @@ const appliedElections = 2
 func (m *Member) applied(ctx context.Context, node, shardID uint64) (uint64, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, appliedElections*m.c.Election, raft.ErrTimeout)
 	defer cancel()
-	return m.Leaders().Applied(ctx, node, shardID)
+	return appliedMethod.Call(ctx, m.Network, node, shardID)
 }
 
-// peerCheckedRollback reports whether another member has finished its check for a rollback.
-func (m *Member) peerCheckedRollback(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, min(m.c.Election, time.Second))
-	defer cancel()
-	var checked atomic.Bool
-	var asking sync.WaitGroup
-	for _, node := range m.Roster.Nodes() {
-		asking.Go(func() {
-			if node != m.Roster.self && remote.RollbackChecked(ctx, m.Network, node) {
-				checked.Store(true)
-				cancel()
-			}
-		})
+func (m *Member) serveApplied(ctx context.Context, shardID uint64) (uint64, error) {
+	replica := m.Cluster.Replica()
+	if shardID != shardmap.SystemShard {
+		d := m.Replicas.Get(shardID)
+		if d == nil {
+			return 0, raft.ErrNotLeader
+		}
+		replica = d.Replica()
 	}
-	asking.Wait()
-	return checked.Load()
-}
-
-// LockPeers is the other nodes, for deadlock detection and the list of expiries.
-type LockPeers struct{ m *Member }
-
-// LockPeers returns the other nodes.
-func (m *Member) LockPeers() LockPeers { return LockPeers{m} }
-
-// Nodes returns the other members.
-func (p LockPeers) Nodes() []uint64 {
-	return slices.DeleteFunc(p.m.Roster.Nodes(), func(node uint64) bool { return node == p.m.Roster.self })
-}
-
-// Waits returns the waits of some clients on another node.
-func (p LockPeers) Waits(ctx context.Context, node uint64, clients []string) ([]deadlock.Wait, error) {
-	return remote.Waits(ctx, p.m.Network, node, clients)
-}
-
-// Expiries returns the lock expiries that another node remembers.
-func (p LockPeers) Expiries(ctx context.Context, node uint64) ([]byte, error) {
-	return remote.Expiries(ctx, p.m.Network, node)
+	if m.Placement.Unfit() {
+		return 0, raft.ErrStopped
+	}
+	return replica.AppliedInTerm(ctx), nil
 }

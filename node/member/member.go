@@ -25,6 +25,7 @@ import (
 	"github.com/latchkey-db/latchkey/node/rollback"
 	"github.com/latchkey-db/latchkey/placement"
 	"github.com/latchkey-db/latchkey/router"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
@@ -58,6 +59,8 @@ type Member struct {
 	Locks    *lock.Service
 	// Board holds the reports of all nodes.
 	Board reports.Board
+	// Calls has the handlers of the other nodes' calls. Each part adds its own when it starts.
+	Calls peercall.Table
 
 	c   Config
 	log *slog.Logger

@@ -11,7 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -35,10 +35,10 @@ func HeldError(member string) error {
 		"either remove the flag and start all nodes with this binary, or %s", ErrOldCluster, member, viaLatestRelease)
 }
 
-// peerVersion is a member's response to remote.Version.
+// peerVersion is a member's response to versionMethod.
 type peerVersion struct {
 	// Versions is zero for a release that lacks the call, or that does not serve it while it starts.
-	remote.Versions
+	binaryInfo
 
 	node uint64
 	// err is nil if the member has responded.
@@ -74,9 +74,9 @@ func (m *Member) raiseVersion(ctx context.Context) error {
 	if !m.Cluster.State().Outdated() {
 		return nil // another member has raised the version
 	}
-	own := remote.Versions{Supported: system.Version, Oldest: system.OldestVersion, Hold: m.c.HoldVersion}
+	own := m.ownBinary()
 	// This node comes first, so that an error names its own flag.
-	versions = slices.Insert(versions, 0, peerVersion{Versions: own, node: m.Roster.self})
+	versions = slices.Insert(versions, 0, peerVersion{binaryInfo: own, node: m.Roster.self})
 	_, replicas := m.Cluster.Replica().Voters()
 	var voters []uint64
 	for replicaID := range replicas {
@@ -119,10 +119,10 @@ func mayRaise(versions []peerVersion, voters []uint64, name func(node uint64) st
 
 // askVersions asks all other members concurrently, for at most an election timeout. With retry, it repeats failed calls
 // for that long, because a link may be about to connect.
-func (m *Member) askVersions(ctx context.Context, mesh remote.Mesh, retry bool) []peerVersion {
+func (m *Member) askVersions(ctx context.Context, mesh peercall.Mesh, retry bool) []peerVersion {
 	ctx, cancel := context.WithTimeout(ctx, m.c.Election)
 	defer cancel()
-	nodes := slices.DeleteFunc(m.Roster.Nodes(), func(node uint64) bool { return node == m.Roster.self })
+	nodes := m.Roster.others()
 	versions := make([]peerVersion, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
@@ -139,9 +139,9 @@ func (m *Member) askVersions(ctx context.Context, mesh remote.Mesh, retry bool) 
 	return versions
 }
 
-func askVersion(ctx context.Context, mesh remote.Mesh, node uint64) peerVersion {
+func askVersion(ctx context.Context, mesh peercall.Mesh, node uint64) peerVersion {
 	v := peerVersion{node: node}
-	v.Versions, v.err = remote.Version(ctx, mesh, node, 0)
+	v.binaryInfo, v.err = versionMethod.Call(ctx, mesh, node, 0)
 	// Releases up to 1.2 return raft.ErrStopped until they serve. Later ones respond as soon as they take calls.
 	if errors.Is(v.err, errors.ErrUnsupported) || errors.Is(v.err, raft.ErrStopped) {
 		v.err = nil

@@ -8,18 +8,18 @@ import (
 	"testing"
 
 	"github.com/latchkey-db/latchkey/internal/peer"
-	"github.com/latchkey-db/latchkey/router/remote"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // current is the response of this binary.
 func current(node uint64) peerVersion {
-	return peerVersion{Versions: remote.Versions{Supported: system.Version, Oldest: system.OldestVersion}, node: node}
+	return peerVersion{binaryInfo: binaryInfo{Supported: system.Version, Oldest: system.OldestVersion}, node: node}
 }
 
 // released is the response of a release up to 1.3.
 func released(node uint64, supported uint32) peerVersion {
-	return peerVersion{Versions: remote.Versions{Supported: supported}, node: node}
+	return peerVersion{binaryInfo: binaryInfo{Supported: supported}, node: node}
 }
 
 func down(node uint64) peerVersion { return peerVersion{node: node, err: peer.ErrUnsent} }
@@ -70,10 +70,10 @@ func TestExcludedPeers(t *testing.T) {
 }
 
 // startingPeer is a mesh whose peers do not serve the version call yet.
-type startingPeer struct{ remote.Mesh }
+type startingPeer struct{}
 
 func (startingPeer) Call(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
-	return new(remote.Server).Handle(ctx, request), nil
+	return new(peercall.Table).Handle(ctx, request), nil
 }
 
 // Such a node runs 1.2 or earlier, so the raise would stop it for good.

@@ -42,10 +42,13 @@ func (m *Member) StartSystem() (err error) {
 	}
 	m.Replicas = m.Placement.Open(placement.Node{
 		Network: m.Network, SystemHost: m.SystemHost, DataHost: m.DataHost, Cluster: m.Cluster, Oracle: m.oracle(), First: first,
-		Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
+		Calls: &m.Calls, Leaders: m.Leaders, Groups: m.groups, Applied: m.applied,
 		Detoured: m.detoured, RoundTrip: m.roundTrip, PreferredLeaders: cmp.Or(m.c.PreferredLeaders, plan.Placement.PreferredLeaders),
 	})
-	m.handle(remote.Server{System: m.Cluster.Here()})
+	remote.ServeSystem(&m.Calls, m.Cluster.Here())
+	m.c.Keyring.ServePeers(&m.Calls)
+	m.Calls.Serve(versionMethod, m.serveVersion)
+	m.Network.Handle(func(ctx context.Context, _ uint64, request []byte) []byte { return m.Calls.Handle(ctx, request) })
 	m.life.Go(m.followMembers)
 	return nil
 }
@@ -57,7 +60,7 @@ func (m *Member) oracle() Oracle { return hooked[Oracle](m.c.Hooks.Oracle, m.Clu
 
 // Join creates the cluster if there is none, and starts the data replicas. It waits for a quorum until ctx ends.
 // If that takes long and the member has a state of each shard, it calls early, unless that is nil. early may call
-// StartRouter and Answer to serve from local data.
+// StartRouter to serve from local data.
 func (m *Member) Join(ctx context.Context, early func() error) error {
 	stop := m.SayWaitingForQuorum(ctx, m.Network)
 	defer stop()
@@ -102,7 +105,8 @@ func (m *Member) startData() error {
 	if err := m.Replicas.Start(); err != nil {
 		return err
 	}
-	m.handle(m.shardServer())
+	remote.ServeShards(&m.Calls, m.Replicas.Get)
+	m.Calls.Serve(appliedMethod, m.serveApplied)
 	m.Resharding, m.Reporter, m.Placing = m.Placement.StartDrivers()
 	return nil
 }
@@ -121,6 +125,8 @@ func (m *Member) StartRouter() {
 	m.life.Go(m.saveResolved)
 	m.Placement.Connect(m.Router)
 	m.startKeyspace()
+	remote.ServeCoordinator(&m.Calls, m.Router.Coordinates)
+	remote.ServeGateways(&m.Calls, m.Router.Providing(), m.Budgets)
 }
 
 // Run starts the background work, and waits until the member may serve clients or ctx ends.

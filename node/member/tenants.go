@@ -1,17 +1,14 @@
 package member
 
 import (
-	"context"
-
 	"github.com/latchkey-db/latchkey/keyspace/tenant"
-	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/shard"
 )
 
 // startTenants starts the enforcer of tenant quotas.
 func (m *Member) startTenants() {
 	m.Tenants = tenant.Start(tenant.Config{
-		Self: m.Roster.self, State: m.Cluster.State, Log: m.log,
+		Self: m.Roster.self, State: m.Cluster.State, Mesh: m.Network, Log: m.log,
 		Replica: func(id uint64) tenant.Replica {
 			if d := m.Replicas.Get(id); d != nil && d.Descriptor().HasDescriptor() && !m.Replicas.Layout().Withdrawn(id) {
 				return measuredReplica{d}
@@ -27,10 +24,8 @@ func (m *Member) startTenants() {
 			}
 			return 0
 		},
-		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
-			return remote.CallQuotas(ctx, m.Network, node, request)
-		},
 	})
+	m.Tenants.ServePeers(&m.Calls)
 }
 
 // measuredReplica implements tenant.Replica.

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/latchkey-db/latchkey/node/keyring"
-	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 // changeToken returns when the member has no unfinished change of the cluster token and no public peer key, or ctx ends.
@@ -14,12 +13,6 @@ func (m *Member) changeToken(ctx context.Context) {
 			_, err := m.Cluster.Members(ctx, true)
 			return m.Roster.Nodes(), err
 		},
-		Attest: func(ctx context.Context, node uint64, nonce []byte) ([]byte, error) {
-			return remote.Attest(ctx, m.Network, node, nonce)
-		},
-		Propose: func(ctx context.Context, node uint64, publicKey []byte) ([]byte, error) {
-			return remote.ProposeKey(ctx, m.Network, node, publicKey)
-		},
-		Name: m.Roster.Name, Interval: m.c.Election, Timeout: m.c.Timeout,
+		Mesh: m.Network, Name: m.Roster.Name, Interval: m.c.Election, Timeout: m.c.Timeout,
 	})
 }

@@ -2,19 +2,17 @@ package member
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strconv"
 
 	"github.com/latchkey-db/latchkey/keyspace/usage"
-	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/system"
 )
 
 // startUsage starts the service that ranks prefixes and users.
 func (m *Member) startUsage() {
 	m.Usage = usage.New(usage.Config{
-		Self: m.Roster.self, Shards: m.shardsToScan,
+		Self: m.Roster.self, Shards: m.shardsToScan, Mesh: m.Network,
 		Settings: func() system.PlacementRecord { return m.Cluster.State().Placement.WithDefaults() },
 		Nodes: func() map[uint64]string {
 			names := make(map[uint64]string)
@@ -30,10 +28,8 @@ func (m *Member) startUsage() {
 			}
 			return nil, false
 		},
-		Call: func(ctx context.Context, node uint64, request []byte) ([]byte, error) {
-			return remote.CallUsage(ctx, m.Network, node, request)
-		},
 	})
+	m.Usage.ServePeers(&m.Calls)
 	m.life.Go(m.Usage.Run)
 }
 

@@ -2,14 +2,10 @@ package metrics
 
 import (
 	"context"
-	"maps"
-	"slices"
-	"sync"
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/node/member"
-	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/router/reports"
 )
 
@@ -28,18 +24,12 @@ func (m *Metrics) KeyExpired(id int64, key []byte, rev int64, leading bool) {
 func (m *Metrics) ShareLocks(ctx context.Context, of *member.Member) {
 	measurer := func(key string) uint64 { return lockMeasurer(of, key) }
 	periodic.Run(ctx, reports.Interval, func() {
-		state := of.Cluster.State()
-		if !state.Partial() && !of.Board.Shortage() {
+		if !of.Cluster.State().Partial() && !of.Board.Shortage() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, reports.Interval)
 		defer cancel()
-		others := slices.DeleteFunc(slices.Collect(maps.Keys(state.Nodes)), func(node uint64) bool { return node == of.Roster.Self() })
-		var sending sync.WaitGroup
-		for node, batch := range m.Locks.Flush(others, measurer) {
-			sending.Go(func() { _ = remote.SendLockMetrics(ctx, of.Network, node, batch) }) // a lost batch only lowers the counts
-		}
-		sending.Wait()
+		m.Locks.Share(ctx, of.Peers(), measurer)
 	})
 }
 

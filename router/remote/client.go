@@ -7,55 +7,64 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
-
-// Mesh hands requests to other nodes. Errors are those of peer.Mesh.
-type Mesh interface {
-	Call(ctx context.Context, node uint64, request []byte) (answer []byte, err error)
-}
 
 // client makes calls of a shard's leader on another node.
 type client struct {
-	mesh Mesh
+	mesh peercall.Mesh
 	node uint64
 	// over ends when this node's replica learns of the leader of a later term.
 	over context.Context //nolint:containedctx // lives as long as the term is thought to
 }
 
-// roundTrip makes one call. An idempotent call is abandoned when the term is over, because a stalled node never responds.
-// It is not abandoned merely because no leader is known: on high-latency links a node loses sight of its leader now and
-// then, and no call would ever complete.
-func (l *client) roundTrip(ctx context.Context, repeatable bool, request []byte) (reader, error) {
-	if repeatable {
-		var cancel context.CancelCauseFunc
-		ctx, cancel = context.WithCancelCause(ctx)
-		defer cancel(nil)
-		stop := context.AfterFunc(l.over, func() { cancel(raft.ErrNotLeader) })
-		defer stop()
+// callIdempotent makes one call that the caller can repeat. It is abandoned when the term is over, because a stalled node
+// never responds. It is not abandoned merely because no leader is known: on high-latency links a node loses sight of its
+// leader now and then, and no call would ever complete.
+func (c *client) callIdempotent[Request, Response any](
+	ctx context.Context, m *peercall.Method[Request, Response], req Request,
+) (resp Response, _ error) {
+	request, err := m.Encode(req)
+	if err != nil {
+		return resp, err
 	}
-	answer, err := l.mesh.Call(ctx, l.node, request)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stop := context.AfterFunc(c.over, func() { cancel(raft.ErrNotLeader) })
+	defer stop()
+	response, err := c.mesh.Call(ctx, c.node, request)
 	switch {
-	case errors.Is(err, peer.ErrUnsent), errors.Is(err, peer.ErrLost) && repeatable:
-		return reader{}, raft.ErrNotLeader
-	case errors.Is(err, peer.ErrLost):
-		return reader{}, raft.ErrTimeout
+	case errors.Is(err, peer.ErrUnsent), errors.Is(err, peer.ErrLost):
+		return resp, raft.ErrNotLeader
 	case err != nil:
-		return reader{}, err
+		return resp, err
 	}
-	return openAnswer(answer, repeatable)
+	resp, err = m.Decode(response)
+	if cutShort(err) {
+		err = raft.ErrNotLeader
+	}
+	return resp, err
 }
 
-// openAnswer decodes a leader's response, and classifies its error.
-func openAnswer(answer []byte, repeatable bool) (reader, error) {
-	result, err := open(answer)
-	switch {
-	case err == nil:
-	case repeatable && cutShort(err):
-		err = raft.ErrNotLeader
-	case !repeatable && (cutShort(err) || errors.Is(err, errMalformed) || errors.As(err, new(failure))):
-		err = openOutcome(err)
+// callOnce makes one call that must not be repeated unless it certainly had no effect.
+func (c *client) callOnce[Request, Response any](
+	ctx context.Context, m *peercall.Method[Request, Response], req Request,
+) (resp Response, _ error) {
+	request, err := m.Encode(req)
+	if err != nil {
+		return resp, err
 	}
-	return reader{rest: result}, err
+	response, err := c.mesh.Call(ctx, c.node, request)
+	switch {
+	case errors.Is(err, peer.ErrUnsent):
+		return resp, raft.ErrNotLeader
+	case errors.Is(err, peer.ErrLost):
+		return resp, raft.ErrTimeout
+	case err != nil:
+		return resp, err
+	}
+	resp, err = m.Decode(response)
+	return resp, writeError(err)
 }
 
 // cutShort reports whether a leader abandoned a call without knowing its outcome. The context errors are the leader's:
@@ -65,16 +74,15 @@ func cutShort(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// openOutcome marks the outcome of a non-idempotent call as unknown. It is for errors that do not rule out a proposal; an
-// unrecognized error may come from anywhere.
-func openOutcome(err error) error { return fmt.Errorf("%w (%v)", raft.ErrTimeout, err) } //nolint:errorlint // the cause is the leader's
-
-// ask calls a particular node, which need not lead any shard.
-func ask(ctx context.Context, mesh Mesh, node uint64, request []byte) (reader, error) {
-	answer, err := mesh.Call(ctx, node, request)
-	if err != nil {
-		return reader{}, err
+// writeError classifies the error in a leader's response to a write. It marks the outcome as unknown unless the error rules
+// out a proposal; an unrecognized error may come from anywhere.
+func writeError(err error) error {
+	if err == nil {
+		return nil
 	}
-	result, err := open(answer)
-	return reader{rest: result}, err
+	_, unrecognized := errors.AsType[*peercall.OtherError](err)
+	if unrecognized || cutShort(err) || errors.Is(err, peercall.ErrMalformed) {
+		return fmt.Errorf("%w (%v)", raft.ErrTimeout, err) //nolint:errorlint // the cause is the leader's
+	}
+	return err
 }

@@ -2,14 +2,61 @@ package remote
 
 import (
 	"context"
-	"encoding/binary"
 	"runtime"
 	"slices"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/coalesce"
+	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/shard"
 )
+
+// These methods forward the commands of a gateway that has a replica. That replica reports the results, so a response
+// names only the commands that have not applied.
+var (
+	forwardMethod = declareForLeader(16, "Write", commandFields, peercall.Nothing,
+		func(ctx context.Context, l leader.Leader, c shard.Command) (peercall.None, error) {
+			return peercall.None{}, failureOf(l.Write(ctx, []shard.Command{c}, shard.MayWait)[0])
+		})
+	forwardListMethod = declareForLeader(71, "Write", commandsFields, failuresFields,
+		func(ctx context.Context, l leader.Leader, commands []shard.Command) (failures []failure, _ error) {
+			for i, o := range l.Write(ctx, commands, shard.NoWait) {
+				if err := failureOf(o); err != nil {
+					failures = append(failures, failure{i, err})
+				}
+			}
+			return failures, nil
+		})
+)
+
+// failure is the error of the command at an index.
+type failure struct {
+	index int
+	err   error
+}
+
+func failuresFields(w *peercall.Wire, failures *[]failure) {
+	w.Repeated(failures, func(w *peercall.Wire, f *failure) {
+		w.Count(&f.index, coalesce.MaxCommands)
+		w.Outcome(&f.err, func() {})
+	})
+}
+
+// failureOf returns nil for a command that has applied, even if apply rejected it.
+func failureOf(o raft.Outcome) error {
+	if o.Applied {
+		return nil
+	}
+	return o.Err
+}
+
+// Unhurried reports whether a response may be delayed, because no caller waits for it. The gateway learns the outcome
+// of a successfully forwarded command from its own replica.
+func Unhurried(request, response []byte) bool {
+	forwarded := len(request) > 0 && (request[0] == forwardMethod.Number || request[0] == forwardListMethod.Number)
+	return forwarded && peercall.Empty(response)
+}
 
 // forwarder lets small commands for one leader share a call. Each keeps its own ID, term and outcome.
 type forwarder = coalesce.Batcher[forwardTarget, forwarded]
@@ -20,14 +67,14 @@ type forwardTarget struct {
 }
 
 type forwarded struct {
-	sent     shard.Command
+	command  shard.Command
 	expected *raft.Expected
 	// index is the command's among the expected ones.
 	index int
 }
 
 // Size returns the length of the encoded request.
-func (f forwarded) Size() int { return len(f.sent.Request) }
+func (f forwarded) Size() int { return len(f.command.Request) }
 
 // Write puts commands through the leader's log. This node's replica reports the outcomes.
 func (l *remoteLeader) Write(ctx context.Context, commands []shard.Command, mode shard.WaitMode) []raft.Outcome {
@@ -37,6 +84,12 @@ func (l *remoteLeader) Write(ctx context.Context, commands []shard.Command, mode
 	return shard.InOrder(commands, func(c shard.Command) raft.Outcome { return l.data.Forward(ctx, c, l.forward) })
 }
 
+// forward sends one command that may wait.
+func (l *remoteLeader) forward(ctx context.Context, c shard.Command) error {
+	_, err := l.submit(ctx, forwardMethod, c)
+	return err
+}
+
 // join sends commands together with those of other callers.
 func (l *remoteLeader) join(ctx context.Context, commands []shard.Command) []raft.Outcome {
 	e, err := l.data.Replica().Expect(len(commands))
@@ -44,9 +97,10 @@ func (l *remoteLeader) join(ctx context.Context, commands []shard.Command) []raf
 		return shard.FailAll(commands, err)
 	}
 	joined, err := l.forwarder.Add(forwardTarget{l.data, l.node}, (*forwardSender)(l), len(commands), func(i int) forwarded {
-		s := commands[i]
-		s.ID, s.Term = e.ID(i), e.Term
-		return forwarded{s, e, i}
+		c := commands[i]
+		c.ID = e.ID(i)
+		c.Term = e.Term
+		return forwarded{c, e, i}
 	})
 	defer func() { joined.Leave(ctx.Err() != nil) }()
 	if err != nil {
@@ -69,82 +123,30 @@ func (s *forwardSender) Gather(context.Context, <-chan struct{}) {
 }
 
 // Send forwards a batch.
-func (s *forwardSender) Send(ctx context.Context, commands []forwarded) {
+func (s *forwardSender) Send(ctx context.Context, batch []forwarded) {
 	l := (*remoteLeader)(s)
 	l.data.Replica().Stall("aimed")
-	for i, err := range l.forwardMany(ctx, commands) {
-		commands[i].expected.Sent(commands[i].index, err)
+	commands := make([]shard.Command, len(batch))
+	for i := range batch {
+		commands[i] = batch[i].command
+	}
+	for i, err := range l.forwardList(ctx, commands) {
+		batch[i].expected.Sent(batch[i].index, err)
 	}
 }
 
-// forwardMany returns what forward would return for each command.
-func (l *remoteLeader) forwardMany(ctx context.Context, commands []forwarded) []error {
-	errs := make([]error, len(commands))
-	r, err := l.call(ctx, false, methodForwardMany, func(dst []byte) []byte {
-		return appendCommands(dst, len(commands), func(i int) *shard.Command { return &commands[i].sent })
-	})
-	for err == nil && len(r.rest) > 0 {
-		if i, answer := r.uvarint(), r.bytes(); r.bad || i >= uint64(len(errs)) {
-			err = openOutcome(errMalformed)
-		} else {
-			_, errs[i] = openAnswer(answer, false)
-		}
+// forwardList sends commands that must not wait, and returns the error of each.
+func (l *remoteLeader) forwardList(ctx context.Context, commands []shard.Command) []error {
+	failures, err := l.submit(ctx, forwardListMethod, commands)
+	if slices.ContainsFunc(failures, func(f failure) bool { return f.index >= len(commands) }) {
+		err = writeError(peercall.ErrMalformed)
 	}
 	if err != nil {
-		for i := range errs {
-			errs[i] = err
-		}
+		return slices.Repeat([]error{err}, len(commands))
+	}
+	errs := make([]error, len(commands))
+	for _, f := range failures {
+		errs[f.index] = writeError(f.err)
 	}
 	return errs
-}
-
-// serveForwardMany is the leader's side of forwardMany. The response lists the index and the error of each failed command.
-func serveForwardMany(d *shard.Data, r *reader) action {
-	commands := cutCommands(r)
-	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		for i, o := range d.Write(ctx, commands, shard.NoWait) {
-			if err := failureOf(o); err != nil {
-				dst = appendBytes(binary.AppendUvarint(dst, uint64(i)), failedAnswer(err))
-			}
-		}
-		return dst, nil
-	}
-}
-
-// failureOf returns nil for a forwarded command that has applied, even if apply rejected it: the gateway takes the result from
-// its own replica.
-func failureOf(o raft.Outcome) error {
-	if o.Applied {
-		return nil
-	}
-	return o.Err
-}
-
-// appendCommands encodes a batch of n commands.
-func appendCommands(dst []byte, n int, command func(i int) *shard.Command) []byte {
-	const perCommand = 32 // its length, ID, term and kind
-	size := 0
-	for i := range n {
-		size += len(command(i).Request) + perCommand
-	}
-	dst = binary.AppendUvarint(slices.Grow(dst, size), uint64(n))
-	var one []byte
-	for i := range n {
-		one = command(i).Append(one[:0])
-		dst = appendBytes(dst, one)
-	}
-	return dst
-}
-
-// cutCommands reads what appendCommands wrote.
-func cutCommands(r *reader) []shard.Command {
-	count := r.count(1)
-	if count > coalesce.MaxCommands {
-		count, r.bad = 0, true
-	}
-	return list(r, count, func() shard.Command {
-		s, err := shard.CutCommand(r.bytes())
-		r.bad = r.bad || err != nil
-		return s
-	})
 }

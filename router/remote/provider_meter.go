@@ -2,17 +2,44 @@ package remote
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // unreservedBytes is the room that a gateway offers without a reservation, so that most calls take one round trip.
 const unreservedBytes = 64 << 10
 
-// meteredEnvelope is a Mesh that wraps each request in methodMetered.
+// terms tell a provider how to account for a response.
+type terms struct {
+	// room is the memory that the gateway has for the response. If that is too little, the provider does nothing and returns
+	// budget.ErrShort.
+	room   int64
+	client budget.Client
+	urgent bool
+}
+
+// meteredMethod is providerMethod for a response that the gateway must have room for.
+var meteredMethod = declareForShard(90, "Provider", peercall.AnyNode,
+	func(w *peercall.Wire, r *wrappedRequest) {
+		w.Nested(func() {
+			w.Int(&r.terms.room)
+			w.Bytes(&r.terms.client.User)
+			w.Bytes(&r.terms.client.Conn)
+			w.Bool(&r.terms.urgent)
+		})
+		w.Rest(&r.call)
+	},
+	func(w *peercall.Wire, r *wrappedResponse) {
+		statusFields(w, &r.status)
+		w.Uint(&r.pieces)
+		w.Int(&r.size)
+		w.Rest(&r.first)
+	})
+
+// meteredEnvelope is a Mesh that wraps each request in meteredMethod.
 type meteredEnvelope struct {
 	*envelope
 
@@ -35,15 +62,12 @@ func (h *remoteProvider) metered(ctx context.Context) *remoteProvider {
 func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) ([]byte, error) {
 	client := budget.ClientOf(ctx)
 	for {
-		room := max(e.meter.Room(), unreservedBytes)
-		terms := appendBytes(appendBytes(binary.AppendVarint(nil, room), []byte(client.User)), []byte(client.Conn))
-		terms = appendBool(terms, e.meter.Urgent(ctx))
-		head := appendBytes(binary.AppendUvarint([]byte{methodMetered}, e.shardID), terms)
-		answer, size, err := e.exchange(ctx, node, append(head, request...))
+		t := terms{room: max(e.meter.Room(), unreservedBytes), client: client, urgent: e.meter.Urgent(ctx)}
+		response, size, err := e.exchange(ctx, node, meteredMethod, wrappedRequest{t, request})
 		if err != nil {
 			return nil, err
 		}
-		switch _, failed := open(answer); {
+		switch failed := peercall.ErrorOf(response); {
 		case errors.Is(failed, budget.ErrShort):
 			// The margin lets the next attempt succeed although the range grows.
 			if err := e.meter.Expect(ctx, max(size, min(size+size/16, e.meter.Left()))); err != nil {
@@ -52,24 +76,27 @@ func (e meteredEnvelope) Call(ctx context.Context, node uint64, request []byte) 
 			continue
 		case failed == nil:
 			// A write has been applied, so its response must not be refused.
-			if err := e.meter.Charge(ctx, size); err != nil && request[0] == methodQuery {
+			if err := e.meter.Charge(ctx, size); err != nil && request[0] == queryMethod.Number {
 				return nil, err
 			}
 		}
-		return answer, nil
+		return response, nil
 	}
 }
 
-// cutTerms returns the context and the meter of a call of methodMetered.
-func (s *ProviderServer) cutTerms(ctx context.Context, r *reader) (context.Context, *budget.Meter) {
-	terms := reader{rest: r.bytes()}
-	m := s.budgets.PeerMeter(terms.varint())
-	client := budget.Client{User: string(terms.bytes()), Conn: string(terms.bytes())}
-	if terms.bool() {
+// serveMetered serves meteredMethod.
+func (s *providerServer) serveMetered(ctx context.Context, a addressed[wrappedRequest]) (wrappedResponse, error) {
+	ctx, m := s.meter(ctx, a.request.terms)
+	return s.serve(ctx, a, m)
+}
+
+// meter returns the context and the meter of a call with some terms.
+func (s *providerServer) meter(ctx context.Context, t terms) (context.Context, *budget.Meter) {
+	m := s.budgets.PeerMeter(t.room)
+	if t.urgent {
 		ctx = budget.WithUrgent(ctx)
 	}
-	r.bad = r.bad || terms.bad
-	return budget.WithMeter(budget.WithClient(ctx, client), &m), &m
+	return budget.WithMeter(budget.WithClient(ctx, t.client), &m), &m
 }
 
 // listsLeases reports whether a query serves a list of leases or of their keys. The permission check of one lease has

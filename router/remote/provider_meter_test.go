@@ -2,31 +2,27 @@ package remote
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/provider"
 )
 
 // shortOnce is a provider that asks for room for size bytes, and then succeeds.
 type shortOnce struct {
-	Mesh
-
 	size  int64
 	asked bool
 }
 
-func (s *shortOnce) Call(context.Context, uint64, []byte) ([]byte, error) {
-	body := []byte{codeOK}
+func (s *shortOnce) Call(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+	resp := wrappedResponse{size: s.size, first: []byte{0}}
 	if !s.asked {
-		body, s.asked = failedAnswer(budget.ErrShort), true
+		resp.first, s.asked = peercall.Failed(budget.ErrShort), true
 	}
-	head := binary.AppendUvarint(appendStatus([]byte{codeOK}, provider.Status{}), 0)
-	return append(binary.AppendVarint(head, s.size), body...), nil
+	return meteredMethod.Respond(ctx, request[1:], func(context.Context, addressed[wrappedRequest]) (wrappedResponse, error) { return resp, nil })
 }
 
 func TestLargestResponseFromTwoShards(t *testing.T) {
@@ -35,7 +31,7 @@ func TestLargestResponseFromTwoShards(t *testing.T) {
 	err := m.Run(t.Context(), func() error {
 		for range 2 {
 			e := meteredEnvelope{&envelope{mesh: &shortOnce{size: m.Most() / 2}, note: func(*provider.Status) {}}, &m}
-			if _, err := e.Call(t.Context(), 1, []byte{methodQuery}); err != nil {
+			if _, err := e.Call(t.Context(), 1, []byte{queryMethod.Number}); err != nil {
 				return err
 			}
 		}
@@ -55,7 +51,7 @@ func TestDeadGatewayFreesItsResponse(t *testing.T) {
 		if err := m.Charge(t.Context(), size); err != nil {
 			t.Fatal(err)
 		}
-		NewProviderServer(nil, budgets).divide(t.Context(), make([]byte, size), &m)
+		(&providerServer{budgets: budgets}).divide(t.Context(), make([]byte, size), &m)
 		ctx, cancel := context.WithTimeout(t.Context(), 7*time.Second)
 		defer cancel()
 		if _, err := budgets.PeerResponses.Acquire(ctx, size); err != nil {
@@ -65,25 +61,21 @@ func TestDeadGatewayFreesItsResponse(t *testing.T) {
 }
 
 // termsOnly is a mesh whose provider only reads the terms of a call.
-type termsOnly struct {
-	Mesh
-
-	urgent bool
-}
+type termsOnly struct{ urgent bool }
 
 func (h *termsOnly) Call(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
-	r := reader{rest: request[1:]}
-	r.uvarint()
-	served, _ := NewProviderServer(nil, new(budget.Set)).cutTerms(context.Background(), &r)
-	h.urgent = budget.Urgent(served)
-	return nil, errors.Join(errMalformed, ctx.Err())
+	return meteredMethod.Respond(ctx, request[1:], func(_ context.Context, a addressed[wrappedRequest]) (wrappedResponse, error) {
+		served, _ := (&providerServer{budgets: new(budget.Set)}).meter(context.Background(), a.request.terms)
+		h.urgent = budget.Urgent(served)
+		return wrappedResponse{}, peercall.ErrMalformed
+	})
 }
 
 func TestOnlyLockReadsAreUrgentAtTheProvider(t *testing.T) {
 	budgets, urgent := budget.NewSet(budget.Limits{}), budget.WithUrgent(t.Context())
 	arrivesUrgent := func(ctx context.Context, m budget.Meter) bool {
 		h := new(termsOnly)
-		_, _ = meteredEnvelope{&envelope{mesh: h}, &m}.Call(ctx, 1, []byte{methodQuery})
+		_, _ = meteredEnvelope{&envelope{mesh: h}, &m}.Call(ctx, 1, []byte{queryMethod.Number})
 		return h.urgent
 	}
 	if !arrivesUrgent(urgent, budgets.LockMeter()) {

@@ -2,19 +2,15 @@ package remote
 
 import (
 	"context"
-	"encoding/binary"
-	"fmt"
 	"sync/atomic"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/admission/budget"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/provider"
-	"github.com/latchkey-db/latchkey/shard"
 )
 
 const (
@@ -30,24 +26,27 @@ const (
 	dropTimeout = 250 * time.Millisecond
 )
 
-// ProviderServer answers the calls of Providers.
-type ProviderServer struct {
-	// methods points to the table of methods. A direct reference would be an initialization cycle.
-	methods      *[256]method
+// providerServer serves the calls of Providers.
+type providerServer struct {
 	providing    *router.Providing
 	budgets      *budget.Set
 	pending      provider.Sessions[pendingAnswer]
 	pendingBytes atomic.Int64
 }
 
-// NewProviderServer returns a server for a node's replicas.
-func NewProviderServer(providing *router.Providing, budgets *budget.Set) *ProviderServer {
-	return &ProviderServer{methods: &methods, providing: providing, budgets: budgets}
+// ServeGateways serves this node's replicas to the gateways that have none.
+func ServeGateways(t *peercall.Table, providing *router.Providing, budgets *budget.Set) {
+	s := &providerServer{providing: providing, budgets: budgets}
+	t.Serve(providerMethod, func(ctx context.Context, a addressed[wrappedRequest]) (wrappedResponse, error) {
+		return s.serve(ctx, a, nil)
+	})
+	t.Serve(meteredMethod, s.serveMetered)
+	t.Serve(pieceMethod, s.piece)
 }
 
 // pendingAnswer is a response whose pieces have yet to be fetched.
 type pendingAnswer struct {
-	s     *ProviderServer
+	s     *providerServer
 	body  []byte
 	meter *budget.Meter
 }
@@ -58,52 +57,28 @@ func (p pendingAnswer) Close() {
 	p.meter.Release()
 }
 
-// providerMethod returns the row of a method that Server.Provider serves.
-func providerMethod(number byte) method {
-	return method{node: func(s *Server, ctx context.Context, r *reader) ([]byte, error) {
-		return s.Provider.serve(ctx, number, r)
-	}}
-}
-
-// serve answers methodProvider, methodMetered and methodPiece. Its error says that the wrapped call was not carried out.
-func (s *ProviderServer) serve(ctx context.Context, method byte, r *reader) ([]byte, error) {
-	shardID := r.uvarint()
-	var m *budget.Meter
-	switch {
-	case s == nil:
-		return nil, raft.ErrNotLeader
-	case method == methodPiece:
-		return s.piece(r)
-	case method == methodMetered:
-		ctx, m = s.cutTerms(ctx, r)
-	}
-	if r.bad || len(r.rest) == 0 {
-		return nil, errMalformed
-	}
-	wrapped := reader{rest: r.rest[1:]}
-	if wrapped.uvarint() != shardID {
-		return nil, errMalformed
+// serve carries out a wrapped call. It takes over m, which may be nil.
+func (s *providerServer) serve(ctx context.Context, a addressed[wrappedRequest], m *budget.Meter) (resp wrappedResponse, _ error) {
+	if len(a.request.call) == 0 {
+		return resp, peercall.ErrMalformed
 	}
 	var body []byte
-	var status provider.Status
 	err := m.Run(ctx, func() (err error) {
-		body, status, err = s.carryOut(ctx, shardID, r.rest[0], new(wrapped))
+		body, resp.status, err = s.carryOut(ctx, a.shardID, a.request.call)
 		return err
 	})
 	if err != nil {
-		body = failedAnswer(err)
+		body = peercall.Failed(err)
 	}
-	var size []byte
 	if m != nil {
-		size = binary.AppendVarint(nil, m.Wanted())
+		resp.size = m.Wanted()
 	}
-	pieces, body := s.divide(ctx, body, m)
-	answer := appendStatus(append(make([]byte, 0, 96+len(body)), codeOK), status)
-	return append(append(binary.AppendUvarint(answer, pieces), size...), body...), nil
+	resp.pieces, resp.first = s.divide(ctx, body, m)
+	return resp, nil
 }
 
 // divide returns the ID of a response's remaining pieces or 0, and its first piece. It takes over m, which may be nil.
-func (s *ProviderServer) divide(ctx context.Context, body []byte, m *budget.Meter) (pieces uint64, first []byte) {
+func (s *providerServer) divide(ctx context.Context, body []byte, m *budget.Meter) (pieces uint64, first []byte) {
 	size := int64(len(body))
 	if size <= pieceBytes {
 		m.Release()
@@ -112,7 +87,7 @@ func (s *ProviderServer) divide(ctx context.Context, body []byte, m *budget.Mete
 	p := pendingAnswer{s, body, m}
 	if total := s.pendingBytes.Add(size); m == nil && total > maxPendingBytes && total > size || ctx.Err() != nil {
 		p.Close()
-		return 0, failedAnswer(raft.ErrTimeout) // a write has been applied, so this must not look like a refusal
+		return 0, peercall.Failed(raft.ErrTimeout) // a write has been applied, so this must not look like a refusal
 	}
 	idle := pendingIdle
 	if m != nil {
@@ -122,64 +97,48 @@ func (s *ProviderServer) divide(ctx context.Context, body []byte, m *budget.Mete
 	return s.pending.Add(p, idle), body[:1]
 }
 
-func (s *ProviderServer) carryOut(ctx context.Context, shardID uint64, method byte, r *reader) (body []byte, status provider.Status, err error) {
-	if method == methodQuery {
-		q := new(provider.Query)
-		if err := proto.Unmarshal(r.rest, q); err != nil {
-			return nil, s.providing.Status(shardID), fmt.Errorf("%w: %w", errMalformed, err)
-		}
-		a, status, err := s.providing.Query(ctx, shardID, q)
-		if err == nil {
-			body, err = proto.MarshalOptions{}.MarshalAppend([]byte{codeOK}, a)
-		}
-		return body, status, err
-	}
-	call := s.methods[method].wrapped
-	if call == nil {
-		return nil, s.providing.Status(shardID), unknownMethod(method)
-	}
-	status, err = s.providing.CallLeader(ctx, shardID, func(ctx context.Context, l leader.Leader) error {
-		run := call(l, r)
-		if err := r.done(); err != nil {
+// carryOut returns the response to a wrapped call, and the status of the replica that has served it. The envelope names the shard.
+func (s *providerServer) carryOut(ctx context.Context, shardID uint64, call []byte) (body []byte, status provider.Status, err error) {
+	number, fields := call[0], call[1:]
+	served := false
+	switch handle := leaderHandlers[number]; {
+	case number == queryMethod.Number:
+		body, err = queryMethod.Respond(ctx, fields, func(ctx context.Context, q addressed[*provider.Query]) (a *provider.Answer, err error) {
+			served = true
+			a, status, err = s.providing.Query(ctx, shardID, q.request)
+			return a, err
+		})
+	case handle != nil:
+		body, err = handle(ctx, fields, func(ctx context.Context, _ uint64, fn func(context.Context, leader.Leader) error) (err error) {
+			served = true
+			status, err = s.providing.CallLeader(ctx, shardID, fn)
 			return err
-		}
-		body, err = run(ctx, []byte{codeOK})
-		return err
-	})
+		})
+	default:
+		err = peercall.Unknown(number)
+	}
+	if !served {
+		status = s.providing.Status(shardID)
+	}
 	return body, status, err
 }
 
-func serveWrite(l leader.Leader, r *reader) action {
-	sent, err := shard.CutCommand(r.rest)
-	r.rest = nil
-	return func(ctx context.Context, dst []byte) ([]byte, error) {
-		if err != nil {
-			return nil, err
-		}
-		o := l.Write(ctx, []shard.Command{sent}, shard.MayWait)[0]
-		if o.Err != nil {
-			return nil, o.Err
-		}
-		return appendWriteResult(dst, o.Result)
-	}
-}
-
-// piece returns whether more pieces follow, and the one at an offset.
-func (s *ProviderServer) piece(r *reader) ([]byte, error) {
-	id, offset := r.uvarint(), r.uvarint()
+// piece serves pieceMethod.
+func (s *providerServer) piece(_ context.Context, a addressed[pieceRequest]) (piece, error) {
+	id, offset := a.request.id, a.request.offset
 	p, release, ok := s.pending.Use(id)
 	if !ok {
-		return nil, raft.ErrTimeout
+		return piece{}, raft.ErrTimeout
 	}
 	defer release()
-	if r.done() != nil || offset >= uint64(len(p.body)) {
+	if offset >= uint64(len(p.body)) {
 		s.pending.Remove(id)
-		return nil, errMalformed
+		return piece{}, peercall.ErrMalformed
 	}
 	rest := p.body[offset:]
 	more := len(rest) > pieceBytes
 	if !more {
 		s.pending.Remove(id)
 	}
-	return append(appendBool([]byte{codeOK}, more), rest[:min(len(rest), pieceBytes)]...), nil
+	return piece{more, rest[:min(len(rest), pieceBytes)]}, nil
 }

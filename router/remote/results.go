@@ -1,13 +1,10 @@
 package remote
 
 import (
-	"encoding/binary"
-	"fmt"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/format/lockcmd"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
 )
@@ -27,90 +24,84 @@ const (
 	wroteRenewingLock uint64 = 10
 )
 
-// appendWriteResult writes the result of a data shard's command.
-func appendWriteResult(dst []byte, result any) ([]byte, error) {
+// resultType returns the type of a write's result, or 0 if it is none.
+func resultType(result any) uint64 {
 	switch v := result.(type) {
 	case *pb.PutResponse:
-		return appendMessage(binary.AppendUvarint(dst, wrotePut), v)
+		return wrotePut
 	case *pb.DeleteRangeResponse:
-		return appendMessage(binary.AppendUvarint(dst, wroteDelete), v)
+		return wroteDelete
 	case *pb.TxnResponse:
-		return appendMessage(binary.AppendUvarint(dst, wroteTxn), v)
+		return wroteTxn
 	case *pb.CompactionResponse:
-		return appendMessage(binary.AppendUvarint(dst, wroteCompaction), v)
+		return wroteCompaction
 	case *pb.LeaseGrantResponse:
-		return appendMessage(binary.AppendUvarint(dst, wroteGrant), v)
+		return wroteGrant
 	case shard.Revoked:
-		dst = appendBool(appendBool(binary.AppendUvarint(dst, wroteRevocation), v.Ending), v.Elsewhere)
-		return binary.AppendVarint(dst, v.GetHeader().GetRevision()), nil
+		return wroteRevocation
 	case *lockcmd.Result:
-		if v.RenewedTTL == 0 {
-			dst = binary.AppendUvarint(dst, wroteLock)
-		} else {
-			dst = binary.AppendVarint(binary.AppendUvarint(dst, wroteRenewingLock), v.RenewedTTL)
+		if v.RenewedTTL != 0 {
+			return wroteRenewingLock
 		}
-		dst = appendBool(binary.AppendVarint(dst, int64(v.Status)), v.Clear)
-		return binary.AppendVarint(dst, v.GetHeader().GetRevision()), nil
+		return wroteLock
 	case commit.Prepared:
-		dst = binary.AppendUvarint(binary.AppendUvarint(dst, wrotePrepare), uint64(len(v.Missing)))
-		for _, id := range v.Missing {
-			dst = binary.AppendVarint(dst, id)
-		}
-		return dst, nil
+		return wrotePrepare
 	case commit.Outcome:
-		return binary.AppendVarint(binary.AppendUvarint(dst, wroteDecision), v.Rev), nil
+		return wroteDecision
 	}
-	return nil, fmt.Errorf("%w: a result of type %T", errMalformed, result)
+	return 0
 }
 
-func appendMessage(dst []byte, m proto.Message) ([]byte, error) {
-	dst, err := proto.MarshalOptions{}.MarshalAppend(dst, m)
-	if err != nil {
-		return nil, fmt.Errorf("encode result: %w", err)
-	}
-	return dst, nil
-}
-
-// cutWriteResult reads what appendWriteResult wrote.
-func cutWriteResult(r *reader) (result any, err error) {
-	var m proto.Message
-	switch r.uvarint() {
+// resultFields describes the result of a data shard's command.
+func resultFields(w *peercall.Wire, result *any) {
+	wrote := resultType(*result)
+	w.Uint(&wrote)
+	switch wrote {
 	case wrotePut:
-		m = new(pb.PutResponse)
+		w.Variant(result, (*peercall.Wire).Proto[*pb.PutResponse])
 	case wroteDelete:
-		m = new(pb.DeleteRangeResponse)
+		w.Variant(result, (*peercall.Wire).Proto[*pb.DeleteRangeResponse])
 	case wroteTxn:
-		m = new(pb.TxnResponse)
+		w.Variant(result, (*peercall.Wire).Proto[*pb.TxnResponse])
 	case wroteCompaction:
-		m = new(pb.CompactionResponse)
+		w.Variant(result, (*peercall.Wire).Proto[*pb.CompactionResponse])
 	case wroteGrant:
-		m = new(pb.LeaseGrantResponse)
+		w.Variant(result, (*peercall.Wire).Proto[*pb.LeaseGrantResponse])
 	case wroteRevocation:
-		v := shard.Revoked{Ending: r.bool(), Elsewhere: r.bool()}
-		if rev := r.varint(); !v.Elsewhere {
-			v.LeaseRevokeResponse = &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: rev}}
+		w.Variant(result, revokedFields)
+	case wroteLock, wroteRenewingLock:
+		if w.Decoding() {
+			*result = new(lockcmd.Result)
 		}
-		result = v
-	case wroteLock:
-		result = cutLockResult(r, 0)
-	case wroteRenewingLock:
-		result = cutLockResult(r, r.varint())
+		lockResultFields(w, (*result).(*lockcmd.Result), wrote == wroteRenewingLock) //nolint:errcheck // resultType has checked it
 	case wrotePrepare:
-		result = commit.Prepared{Missing: list(r, r.count(1), r.varint)}
+		w.Variant(result, func(w *peercall.Wire, p *commit.Prepared) { w.List(&p.Missing, (*peercall.Wire).Int) })
 	case wroteDecision:
-		result = commit.Outcome{Rev: r.varint()}
+		w.Variant(result, outcomeFields)
 	default:
-		return nil, errMalformed
+		w.Require(false)
 	}
-	if m == nil {
-		return result, r.done()
-	}
-	if err := proto.Unmarshal(r.rest, m); err != nil {
-		return nil, fmt.Errorf("%w: %w", errMalformed, err)
-	}
-	return m, nil
 }
 
-func cutLockResult(r *reader, ttl int64) *lockcmd.Result {
-	return &lockcmd.Result{Status: lockcmd.Status(r.varint()), Clear: r.bool(), Header: &pb.ResponseHeader{Revision: r.varint()}, RenewedTTL: ttl}
+func revokedFields(w *peercall.Wire, r *shard.Revoked) {
+	w.Bool(&r.Ending)
+	w.Bool(&r.Elsewhere)
+	rev := r.GetHeader().GetRevision()
+	w.Int(&rev)
+	if w.Decoding() && !r.Elsewhere {
+		r.LeaseRevokeResponse = &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: rev}}
+	}
+}
+
+func lockResultFields(w *peercall.Wire, r *lockcmd.Result, renewing bool) {
+	if renewing {
+		w.Int(&r.RenewedTTL)
+	}
+	w.Int(&r.Status)
+	w.Bool(&r.Clear)
+	rev := r.GetHeader().GetRevision()
+	w.Int(&rev)
+	if w.Decoding() {
+		r.Header = &pb.ResponseHeader{Revision: rev}
+	}
 }

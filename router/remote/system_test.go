@@ -10,6 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/auth"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -47,7 +48,7 @@ func (l *oneLeader) CheckClaims(_ context.Context, claims []raft.Claim) (raft.Si
 
 // direct is a mesh to one server; err, unless nil, comes instead of an answer.
 type direct struct {
-	server *Server
+	server peercall.Table
 	err    error
 }
 
@@ -60,7 +61,10 @@ func (d *direct) Call(ctx context.Context, _ uint64, request []byte) ([]byte, er
 
 func systemAt(t *testing.T, l system.Leader) (*systemLeader, *direct) {
 	t.Helper()
-	d := &direct{server: &Server{System: l}}
+	d := new(direct)
+	if l != nil {
+		ServeSystem(&d.server, l)
+	}
 	return &systemLeader{client: client{mesh: d, node: 2, over: t.Context()}}, d
 }
 
@@ -87,6 +91,7 @@ func TestSystemCallsTravel(t *testing.T) {
 		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{}},
+		{3, raft.Leading{ShardID: 4, Term: 5, Confined: true}, raft.Voted{}},
 	} {
 		b, err := l.Ask(t.Context(), asks.count, asks.by, asks.voted)
 		if want := fmt.Sprintf("ask %d by %v, voted %v", asks.count, asks.by, asks.voted); b != there.block || err != nil || there.heard != want {
@@ -105,7 +110,7 @@ func TestSystemCallsTravel(t *testing.T) {
 func TestUnnamedRequestForNumbers(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
-	if _, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3})); err != nil || there.heard != "ask 3 by {0 0 false <nil>}, voted "+fmt.Sprint(raft.Voted{}) {
+	if err := peercall.ErrorOf(d.server.Handle(t.Context(), []byte{askMethod.Number, 3})); err != nil || there.heard != "ask 3 by {0 0 false <nil>}, voted "+fmt.Sprint(raft.Voted{}) {
 		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }
@@ -114,14 +119,13 @@ func TestUnnamedRequestForNumbers(t *testing.T) {
 func TestFurtherVotersAreIgnored(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
-	_, err := open(d.server.Handle(t.Context(), []byte{methodAsk, 3, 4, 5, 6, 7, 2, 8, 9}))
+	err := peercall.ErrorOf(d.server.Handle(t.Context(), []byte{askMethod.Number, 3, 4, 5, 6, 7, 2, 8, 9}))
 	if err != nil || there.heard != "ask 3 by {4 5 false <nil>}, voted {6 7}" {
 		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }
 
 func TestSystemErrorsTravel(t *testing.T) {
-	odd := errors.New("disk on fire")
 	for _, tc := range []struct {
 		there, lost         error
 		proposed, confirmed error
@@ -135,7 +139,6 @@ func TestSystemErrorsTravel(t *testing.T) {
 		{there: raft.ErrTimeout, proposed: raft.ErrTimeout, confirmed: raft.ErrNotLeader},
 		{there: context.Canceled, proposed: raft.ErrTimeout, confirmed: raft.ErrNotLeader},
 		{there: fmt.Errorf("propose: %w", context.DeadlineExceeded), proposed: raft.ErrTimeout, confirmed: raft.ErrNotLeader},
-		{there: odd, proposed: raft.ErrTimeout, confirmed: failure{odd.Error()}},
 		{lost: peer.ErrUnsent, proposed: raft.ErrNotLeader, confirmed: raft.ErrNotLeader},
 		{lost: peer.ErrLost, proposed: raft.ErrTimeout, confirmed: raft.ErrNotLeader},
 	} {
@@ -151,7 +154,14 @@ func TestSystemErrorsTravel(t *testing.T) {
 			t.Errorf("%v, %v: asked: %v", tc.there, tc.lost, err)
 		}
 	}
-	l, _ := systemAt(t, nil)
+	l, _ := systemAt(t, &oneLeader{err: errors.New("disk on fire")})
+	if _, _, err := l.Propose(t.Context(), 1, nil); !errors.Is(err, raft.ErrTimeout) {
+		t.Errorf("an unrecognized error of a proposal: %v", err)
+	}
+	if _, err := l.Confirm(t.Context()); err == nil || err.Error() != "disk on fire" {
+		t.Errorf("an unrecognized error of a read barrier: %v", err)
+	}
+	l, _ = systemAt(t, nil)
 	if _, err := l.Confirm(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
 		t.Errorf("confirmed where nothing is yet: %v", err)
 	}
@@ -160,17 +170,12 @@ func TestSystemErrorsTravel(t *testing.T) {
 // A command whose answer can't be read may have applied.
 func TestUnreadableAnswerLeavesTheOutcomeOpen(t *testing.T) {
 	for _, answer := range []string{"", "\x00", "\x00\x01", "\x00\x01\x63", "\xc8"} {
-		l := &systemLeader{client: client{mesh: garbling(answer), node: 2, over: t.Context()}}
+		l := &systemLeader{client: client{mesh: fixedResponse(answer), node: 2, over: t.Context()}}
 		if _, _, err := l.Propose(t.Context(), 1, nil); !errors.Is(err, raft.ErrTimeout) {
 			t.Errorf("proposed, answered %q: %v", answer, err)
 		}
 	}
 }
-
-// garbling is a mesh whose only answer can't be read.
-type garbling string
-
-func (g garbling) Call(context.Context, uint64, []byte) ([]byte, error) { return []byte(g), nil }
 
 // A question that may be repeated ends with the term that it was put in.
 func TestSystemCallsEndWithTheTerm(t *testing.T) {

@@ -1,6 +1,7 @@
 package reports
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
 )
 
@@ -122,6 +124,16 @@ func (b *Board) Cores(node uint64) int {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return b.nodes[node].cores
+}
+
+// The request is an encoded Report, which is the same for all nodes. It guides placement and the quota, but no client's read.
+var reportMethod = peercall.Node.Declare(43, "Report", peercall.AnyNode, (*peercall.Wire).Rest, peercall.Nothing)
+
+// ServePeers takes the reports of other nodes.
+func (b *Board) ServePeers(t *peercall.Table) {
+	t.Serve(reportMethod, func(_ context.Context, report []byte) (peercall.None, error) {
+		return peercall.None{}, b.Receive(report)
+	})
 }
 
 // Receive takes an encoded report from another node.

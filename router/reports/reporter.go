@@ -13,6 +13,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/cpu"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/system"
 )
@@ -31,8 +32,8 @@ type Config struct {
 	CPU func() cpu.Reading
 	// Changed, if not nil, requests a report before the next interval.
 	Changed <-chan struct{}
-	// Send passes an encoded report to Board.Receive on another node.
-	Send func(ctx context.Context, node uint64, report []byte) error
+	// Mesh reaches the other nodes.
+	Mesh peercall.Mesh
 	// Advise, if not nil, is called for each report with the shards that the node leads. It returns
 	// advice by shard ID.
 	Advise func(state *system.State, led map[uint64]*shard.Data) map[uint64]Advice
@@ -97,7 +98,7 @@ func (r *Reporter) report(ctx context.Context) {
 			defer r.sending.Delete(node)
 			ctx, cancel := context.WithTimeout(ctx, freshFor/2)
 			defer cancel()
-			_ = r.c.Send(ctx, node, encoded) // the next report replaces a lost one
+			_, _ = reportMethod.Call(ctx, r.c.Mesh, node, encoded) // the next report replaces a lost one
 		})
 	}
 }

@@ -105,7 +105,7 @@ func TestSideChannelsAreFound(t *testing.T) {
 		{"lock/a.go", "_ = v.(Keyspace)", optional},
 		{"lock/a.go", "_ = v.(router.Writer)", optional},
 		{"lock/a.go", "_ = v.(interface{ Pace() })", optional},
-		{"lock/a.go", "switch v.(type) { case Peers: }", optional},
+		{"lock/a.go", "switch v.(type) { case Leases: }", optional},
 		{"lock/a.go", "_ = ctx.Value(key{})", "lock/a.go:1 reads a context value"},
 		{"lock/a.go", "_, _, _ = v.(io.Closer), v.(Grant), v.(interface{ GetKey() []byte })", ""},
 	} {

@@ -89,7 +89,9 @@ func TestReleasesFindRoomInAFullQueue(t *testing.T) {
 			meanwhile(func() (any, error) {
 				return shard.WriteOne(c.ctx, d, nil, shard.KindDeleteRange, &pb.DeleteRangeRequest{Key: []byte("k")})
 			}),
-			meanwhile(func() (any, error) { return shard.WriteOne(c.ctx, d, nil, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id}) }),
+			meanwhile(func() (any, error) {
+				return shard.WriteOne(c.ctx, d, nil, shard.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
+			}),
 		}
 		synctest.Wait()
 		fill(raft.Release)

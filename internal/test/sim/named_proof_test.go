@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,8 +16,11 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
+	"github.com/latchkey-db/latchkey/internal/test/peertest"
 	"github.com/latchkey-db/latchkey/lease"
 	"github.com/latchkey-db/latchkey/router/leader"
+	"github.com/latchkey-db/latchkey/router/peercall"
+	"github.com/latchkey-db/latchkey/router/remote"
 	"github.com/latchkey-db/latchkey/shard"
 	"github.com/latchkey-db/latchkey/shard/commit"
 	"github.com/latchkey-db/latchkey/system"
@@ -118,6 +122,9 @@ var forwarded atomic.Uint64
 // The leases of the calls: one that they grant and revoke, and one that is there.
 var idOfProof, heldOfProof int64
 
+// openOfProof is the revision that CloseRevisions closes. One that is closed already needs no leader.
+var openOfProof int64
+
 // oracleCalls makes each call that is made of the leader of the system shard.
 var oracleCalls = map[string]func(context.Context, system.Leader) error{
 	"Propose": func(ctx context.Context, l system.Leader) error {
@@ -132,6 +139,38 @@ var oracleCalls = map[string]func(context.Context, system.Leader) error{
 		return err
 	},
 	"CheckClaims": func(ctx context.Context, l system.Leader) error { _, _, err := l.CheckClaims(ctx, nil); return err },
+}
+
+// nodeCalls makes the calls of a node as a whole that need a leader, by the name of their method.
+var nodeCalls = map[string]func(context.Context, *peercall.Table) error{
+	"CloseRevisions": func(ctx context.Context, calls *peercall.Table) error {
+		leaders := remote.Leaders{Mesh: peertest.Mesh(func(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+			return calls.Handle(ctx, request), nil
+		})}
+		indexes, err := leaders.CloseRevision(ctx, 1, openOfProof, []uint64{shardA})
+		if err == nil && len(indexes) == 0 {
+			return raft.ErrNotLeader
+		}
+		return err
+	},
+	"Quotas": func(ctx context.Context, calls *peercall.Table) error {
+		return peercall.ErrorOf(calls.Handle(ctx, fmt.Appendf([]byte{80}, `{"shard":%d,"prefixes":["YQ=="]}`, shardA)))
+	},
+}
+
+// TestNoCallOfALeaderIsAnsweredUnproved must make every call whose method is declared to need a leader.
+func TestEveryMethodOfALeaderIsChecked(t *testing.T) {
+	for number := range 256 {
+		m, _ := peercall.Lookup(byte(number))
+		checked := map[peercall.Target]bool{
+			peercall.Node:   nodeCalls[m.Name] != nil,
+			peercall.System: oracleCalls[strings.TrimPrefix(m.Name, "System")] != nil,
+			peercall.Shard:  leaderCalls[m.Name] != nil,
+		}
+		if m.Basis == peercall.Leadership && !checked[m.Target] {
+			t.Errorf("method %d, %s, needs a leader: add it to nodeCalls, oracleCalls or leaderCalls", number, m.Name)
+		}
+	}
 }
 
 // everyCall checks that there is a row for each method of an interface.
@@ -155,7 +194,7 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 	bubble(t, func(c *cluster) {
 		t := c.tb
 		ids := c.leasesAt(shardA, 2)
-		idOfProof, heldOfProof = ids[0], ids[1]
+		idOfProof, heldOfProof, openOfProof = ids[0], ids[1], 1
 		p := c.node(1)
 		p.grant(t, heldOfProof, 600)
 		calls := make(map[string]func(context.Context) error)
@@ -164,6 +203,9 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 		}
 		for name, call := range writeCalls {
 			calls[name] = func(ctx context.Context) error { return call(ctx, p.shards()[shardA]) }
+		}
+		for name, call := range nodeCalls {
+			calls[name] = func(ctx context.Context) error { return call(ctx, &p.member.Calls) }
 		}
 		for _, name := range ofSystem {
 			calls["oracle's "+name] = func(ctx context.Context) error { return oracleCalls[name](ctx, p.cluster.Here()) }
@@ -189,6 +231,7 @@ func TestNoCallOfALeaderIsAnsweredUnproved(t *testing.T) {
 			cancel()
 		}
 		c.net.sever(around(1)...)
+		openOfProof = p.shards()[shardA].Store().Resolved() + 1
 		for name, err := range all(electionTicks * tick / 2) {
 			if err == nil {
 				t.Errorf("%s was answered by a leader that is cut off", name)

@@ -34,10 +34,10 @@ func (c *cluster) countProviderWrites(to uint64, batch func(n int) interference)
 		case k.from != 1 || !strings.HasPrefix(k.name, "Provider"):
 		case to != 0 && k.to != to:
 			return interference{refuse: true}
+		case k.batch:
+			return batch(made.batches.next())
 		case k.name == "ProviderWrite":
 			made.single.next()
-		case k.name == "ProviderWriteMany":
-			return batch(made.batches.next())
 		}
 		return interference{}
 	})

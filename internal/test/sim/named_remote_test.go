@@ -57,7 +57,7 @@ func (p *process) ranging(req *pb.RangeRequest) *later[*pb.RangeResponse] {
 
 func TestRemoteWriteWithALostResponseIsNotRepeated(t *testing.T) {
 	gateway(t, func(c *cluster, gate *process) {
-		c.setInterfere(func(k call) interference { return interference{forget: k.name == "ProviderWriteMany"} })
+		c.setInterfere(func(k call) interference { return interference{forget: k.name == "ProviderWrite"} })
 		if _, err := gate.putting(c.ctx, "b/x", "1").wait(); !errors.Is(err, raft.ErrTimeout) {
 			c.tb.Errorf("put: %v, want an unknown outcome", err)
 		}

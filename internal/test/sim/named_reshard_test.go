@@ -165,7 +165,9 @@ func TestFrozenShardStandsStill(t *testing.T) {
 		freeze := meanwhile(func() (bool, error) { return c.step(shardB, shard.KindFreeze, 7), nil })
 		time.Sleep(2 * tick)
 		between := p.put(t, "a/x", "1")
-		put := meanwhile(func() (any, error) { return shard.WriteOne(c.ctx, d, nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")}) })
+		put := meanwhile(func() (any, error) {
+			return shard.WriteOne(c.ctx, d, nil, shard.KindPut, &pb.PutRequest{Key: []byte("b/x")})
+		})
 		time.Sleep(2 * tick)
 		end()
 		must(t, freeze)

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/latchkey-db/latchkey/internal/raft"
-	"github.com/latchkey-db/latchkey/router/remote"
 )
 
 // Raft's timers alone would take at least two election timeouts.
@@ -81,7 +80,7 @@ func TestStartingNodeDeposesNoLeader(t *testing.T) {
 		if err := c.nodes[2].restart(c.ctx); err != nil {
 			c.tb.Fatal(err)
 		}
-		if _, err := remote.Poll(c.ctx, c.node(3).member.Network, 2, late); err != nil {
+		if _, err := c.node(3).member.Placement.Poll(c.ctx, 2, late); err != nil {
 			c.tb.Fatal(err)
 		}
 		time.Sleep(time.Second)

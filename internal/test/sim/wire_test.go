@@ -11,6 +11,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/shardmap"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/internal/peer/relay"
+	"github.com/latchkey-db/latchkey/router/peercall"
 )
 
 // call is one call from a node to another, as tests that interfere see it.
@@ -21,6 +22,8 @@ type call struct {
 	shard uint64
 	// count is the number of revisions requested, or of shards if they share the request.
 	count int
+	// batch is set for the writes to a provider that must not wait.
+	batch bool
 }
 
 // interference is what a test does to one call. Its delays come on top of the
@@ -88,57 +91,44 @@ type mesh struct{ p *process }
 
 var _ peer.Network = mesh{}
 
-// methodNames are the names by which tests know the methods (remote/system.go, remote/data.go).
-var methodNames = map[byte]string{
-	16: "Write", 17: "Confirm", 18: "CloseRevision", 19: "Raise", 20: "CompactTo", 21: "Renew", 22: "TimeToLive", 23: "AwaitEnded",
-	1: "SystemPropose", 2: "SystemConfirm", askMethod: "Ask", 6: "Ask", 7: "Ask", 4: "CheckClaims", missedMethod: "Missed", 24: "Register", 25: "Drop", 26: "Applied", 29: "Finish", 30: "Abort", 31: "ResolveTransaction", 32: "RenewAhead", 33: "ReleaseLeases", promises: "CloseRevisions", waits: "Waits", open: "Open",
-	49: "Write", 50: "Query", 51: "Piece", 52: "WriteMany", 61: "TakeOver", 70: "CommitBound", 71: "Write", 73: "RenewBatch", 80: "Quotas", 107: "Version", 108: "Probe", 120: "Attest", 121: "Usage", 130: "Poll",
-	reportMethod: "Report", placementMethod: "Placement",
-}
-
-// These methods are about no single data shard.
-const askMethod, missedMethod, reportMethod, placementMethod = 3, 28, 43, 46
-
-// promises is about several shards, and waits about none.
-const promises, waits = 40, 41
-
-// providerMethod wraps a call from a node without a replica. Tests know it as "Provider" and the wrapped name.
-const providerMethod = 48
-
-// meteredMethod is providerMethod with a length-prefixed field before the wrapped call.
+// meteredMethod is the variant of "Provider" that has a length-prefixed field before the wrapped call.
 const meteredMethod = 90
 
-// open is about a transaction, which the node coordinates.
-const open = 42
+// batchMethod is the variant of "Write" with which a provider takes a batch.
+const batchMethod = 52
 
-// describe names a call. The shard's ID follows the method's number, if the method is about a shard.
+// describe names a call as its declaration does. A call for a provider is "Provider" and the wrapped call's name.
 func describe(request []byte) (call, error) {
 	if request = relay.Unwrap(request); request == nil {
 		return call{name: "Relay"}, nil
 	}
-	name := methodNames[request[0]]
-	shardID, n := binary.Uvarint(request[1:])
-	if request[0] == providerMethod {
-		name = "Provider" + methodNames[request[1+n]]
-	}
-	if request[0] == meteredMethod {
-		terms, m := binary.Uvarint(request[1+n:])
-		name = "Provider" + methodNames[request[1+n+m+int(terms)]]
-	}
-	count := 0
-	switch {
-	case name == "Ask":
-		count, shardID = int(shardID), shardmap.SystemShard
-	case request[0] == missedMethod, request[0] == reportMethod, request[0] == placementMethod, name == "Probe", name == "Attest", name == "Usage", name == "Poll":
-		shardID = 0
-	case name != "" && request[0] < 16:
-		shardID = shardmap.SystemShard
-	case name == "" || n <= 0:
+	method, ok := peercall.Lookup(request[0])
+	if !ok {
 		return call{}, fmt.Errorf("sim: a call of method %d", request[0])
-	case request[0] == promises, request[0] == waits, request[0] == open:
-		shardID = 0
 	}
-	return call{name: name, shard: shardID, count: count}, nil
+	c := call{name: method.Name}
+	first, n := binary.Uvarint(request[1:])
+	switch method.Target {
+	case peercall.Node:
+	case peercall.System:
+		c.shard = shardmap.SystemShard
+	case peercall.Shard:
+		c.shard = first
+	}
+	switch method.Name {
+	case "Ask":
+		c.count = int(first)
+	case "Provider":
+		rest := request[1+n:]
+		if method.Number == meteredMethod {
+			terms, m := binary.Uvarint(rest)
+			rest = rest[m+int(terms):]
+		}
+		wrapped, _ := peercall.Lookup(rest[0])
+		c.name += wrapped.Name
+		c.batch = wrapped.Number == batchMethod
+	}
+	return c, nil
 }
 
 func (m mesh) Call(ctx context.Context, node uint64, request []byte) (answer []byte, err error) {

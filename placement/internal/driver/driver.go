@@ -9,6 +9,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/placement/internal/reshard"
+	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/router/reports"
 	"github.com/latchkey-db/latchkey/system"
 	"github.com/latchkey-db/latchkey/system/planner"
@@ -20,8 +21,8 @@ type Config struct {
 	Board   *reports.Board
 	// Reshard runs the splits and merges of the shards that this node holds.
 	Reshard *reshard.Driver
-	// Call passes a request to Driver.Serve on another node.
-	Call func(ctx context.Context, node uint64, request []byte) ([]byte, error)
+	// Mesh reaches the other nodes.
+	Mesh peercall.Mesh
 	// Probation returns how much longer a node must be fit before it may lead, and whether it is unfit now.
 	Probation func(node uint64) (left time.Duration, unfit bool)
 	// Timeout is the request timeout.

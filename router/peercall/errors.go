@@ -1,4 +1,4 @@
-package remote
+package peercall
 
 import (
 	"context"
@@ -77,8 +77,27 @@ var known = []struct {
 	{94, budget.ErrTooMuchWork},
 }
 
-// failedAnswer returns the response of a call that failed.
-func failedAnswer(err error) []byte {
+// ErrMalformed is returned for a message that cannot be encoded or decoded.
+var ErrMalformed = errors.New("peercall: malformed message")
+
+// Unknown returns the rejection of a method that this binary lacks. Callers recognize it by its text, so that must not change.
+func Unknown(number byte) error { return fmt.Errorf("malformed message: method %d", number) }
+
+// OtherError is an error of another node that has no code of its own.
+type OtherError struct {
+	text string
+	// unsupported is set if the node has rejected the method as unknown.
+	unsupported bool
+}
+
+// Error returns the other node's text.
+func (e *OtherError) Error() string { return e.text }
+
+// Is matches errors.ErrUnsupported if the node's release lacks the method.
+func (e *OtherError) Is(target error) bool { return e.unsupported && target == errors.ErrUnsupported }
+
+// Failed returns the response of a call that failed.
+func Failed(err error) []byte {
 	code := codeOther
 	for _, k := range known {
 		if errors.Is(err, k.err) {
@@ -89,20 +108,21 @@ func failedAnswer(err error) []byte {
 	return append([]byte{code}, err.Error()...)
 }
 
-var errMalformed = errors.New("malformed message")
+// ErrorOf returns the error in a response, without decoding its fields.
+func ErrorOf(response []byte) error {
+	_, err := open(response)
+	return err
+}
 
-// failure is an error of another node that is not in known.
-type failure struct{ text string }
+// Empty reports whether a response is a success without fields.
+func Empty(response []byte) bool { return len(response) == 1 && response[0] == codeOK }
 
-// Error returns what the other node said.
-func (f failure) Error() string { return f.text }
-
-// open returns the result in a response, or the error.
-func open(answer []byte) ([]byte, error) {
-	if len(answer) == 0 {
-		return nil, errMalformed
+// open returns the fields of a response, or the error.
+func open(response []byte) ([]byte, error) {
+	if len(response) == 0 {
+		return nil, ErrMalformed
 	}
-	code, rest := answer[0], answer[1:]
+	code, rest := response[0], response[1:]
 	if code == codeOK {
 		return rest, nil
 	}
@@ -115,5 +135,5 @@ func open(answer []byte) ([]byte, error) {
 			return nil, fmt.Errorf("%w (%s)", k.err, rest)
 		}
 	}
-	return nil, failure{string(rest)}
+	return nil, &OtherError{text: string(rest)}
 }
