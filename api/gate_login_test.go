@@ -19,8 +19,8 @@ func (k knownToken) Identify(string, uint64) (auth.Identity, bool) { return k.id
 
 // A node can know a token before it knows the user.
 func TestKnownTokenIsCheckedAgainstTheStateOfItsLogin(t *testing.T) {
-	behind := &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}}
-	newest := &auth.State{Settings: auth.Settings{Enabled: true, Revision: 2, Logins: 1}, Users: map[string]*auth.User{"u": {Name: "u"}}}
+	behind := &auth.State{Enabled: true, Revision: 1}
+	newest := &auth.State{Enabled: true, Revision: 2, Logins: 1, Users: map[string]*auth.User{"u": {Name: "u"}}}
 	for token, id := range map[string]auth.Identity{
 		"letters.1":               {User: "u", Revision: 1, Known: true},
 		"header.claims.signature": {User: "u", Revision: 2, Known: true, Signed: true},

@@ -131,7 +131,7 @@ func TestOutdatedCallsAreMadeAgain(t *testing.T) {
 		{"outdated for ever", unsigned, []error{router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, router.ErrOutdated, nil}, 4, codes.InvalidArgument},
 	} {
 		g := n.config(t, func(c *setup) { c.Tokens = fixedTokens{id: tc.id} }).Keyspace.Gate
-		n.set(func() { n.users = &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}} })
+		n.set(func() { n.users = &auth.State{Enabled: true, Revision: 1} })
 		ctx := metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", "x"))
 		calls := 0
 		_, err := keyspace.ReadUsers(ctx, g, &pb.InternalRaftRequest{}, func(_ *auth.State, got auth.Identity) (int, error) {
@@ -272,7 +272,7 @@ func (r *running) lags(newest *auth.State) {
 // A node that has not applied a login yet catches up before it rejects the token.
 func TestTokenOfALoginAtAnotherNode(t *testing.T) {
 	n := newNode(t)
-	behind := &auth.State{Settings: auth.Settings{Enabled: true, Revision: 1}, Users: map[string]*auth.User{"u": {Name: "u"}}}
+	behind := &auth.State{Enabled: true, Revision: 1, Users: map[string]*auth.User{"u": {Name: "u"}}}
 	newest, token, err := behind.Login("u", "letters")
 	check(t, err)
 	barriers := 0

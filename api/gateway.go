@@ -14,7 +14,6 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/api/apierr"
@@ -50,8 +49,8 @@ func newGateway(dial func(context.Context) (net.Conn, error), c *Config) (*gatew
 		conn:    conn,
 		maxBody: jsonPerByte * int64(c.maxMessage()),
 		marshaler: countingJSON{maxTxnOps: c.Keyspace.Limits.MaxTxnOps, json: &runtime.JSONPb{
-			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
-			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+			UseProtoNames:  true,
+			DiscardUnknown: true,
 		}},
 	}
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, g.marshaler),

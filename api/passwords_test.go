@@ -26,7 +26,7 @@ type loginTest struct {
 func withLogins(t *testing.T, test func(*loginTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		l := &loginTest{passwordWork: passwordWork{cpu: budget.NewSet(budget.Limits{CPU: 1}).CPU}, t: t}
+		l := &loginTest{cpu: budget.NewSet(budget.Limits{CPU: 1}).CPU, t: t}
 		l.setPassword("right")
 		test(l)
 	})

@@ -96,10 +96,8 @@ func (n *node) config(tb testing.TB, changes ...func(*setup)) Config {
 	tb.Helper()
 	s := &setup{
 		Store: n, Leases: n, Auth: n, Storage: n, Watches: n, Alarms: n, Tokens: auth.Simple{Stored: n.tokens}, node: n,
-		Config: Config{
-			Cluster: n, Node: n, BcryptCost: auth.MinCost, Budgets: budget.NewSet(budget.Limits{}), ElectionTimeout: DefaultElectionTimeout,
-			Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
-		},
+		Cluster: n, Node: n, BcryptCost: auth.MinCost, Budgets: budget.NewSet(budget.Limits{}), ElectionTimeout: DefaultElectionTimeout,
+		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 	}
 	for _, change := range changes {
 		if change != nil {

@@ -77,7 +77,7 @@ type State struct {
 // New returns the state without users and roles.
 func New() *State {
 	return &State{
-		Settings: Settings{Revision: 1},
+		Revision: 1,
 		Users:    make(map[string]*User), Roles: make(map[string]*Role), grants: make(map[string]*grants),
 		passwordSince: make(map[string]uint64),
 	}

@@ -607,9 +607,8 @@ func randomModes(e *env, seed uint64) {
 				}
 				s := []*Service{e.Service, other}[random.IntN(2)]
 				g, err := s.Acquire(e.ctx(), r)
-				var not *NotGrantedError
 				if err != nil {
-					if !errors.As(err, &not) {
+					if _, ok := errors.AsType[*NotGrantedError](err); !ok {
 						t.Errorf("seed %d: %v", seed, err)
 					}
 					continue

@@ -12,7 +12,7 @@ import (
 // stand serves a request with Candidate. It uses the key and the plain value of etcd's elections, which leave no room for a list
 // of attempts. It therefore never removes the entry: the candidate leaves by closing its session.
 func (s *Service) stand(ctx context.Context, name string, r *Request) (*Grant, error) {
-	c := &contender{s: s, prefix: prefixOf([]byte(name)), EntryRef: EntryRef{Key: sessionKey(name, r.Session), Lease: r.Session}}
+	c := &contender{s: s, prefix: prefixOf([]byte(name)), Key: sessionKey(name, r.Session), Lease: r.Session}
 	if err := c.enterOnce(ctx, r.Candidate); err != nil {
 		return nil, err
 	}

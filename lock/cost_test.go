@@ -75,10 +75,9 @@ func TestRacingTryLocks(t *testing.T) {
 				pollers.Go(func() {
 					r := kind
 					r.Name, r.Client, r.TTL = "l", fmt.Sprint(i), time.Minute
-					var not *NotGrantedError
 					if _, err := e.Acquire(e.ctx(), &r); err == nil {
 						granted.Add(1)
-					} else if !errors.As(err, &not) {
+					} else if _, ok := errors.AsType[*NotGrantedError](err); !ok {
 						e.t.Error(err)
 					}
 				})

@@ -9,8 +9,8 @@ import (
 
 func TestPeerBytes(t *testing.T) {
 	waits := []deadlock.Wait{{
-		EntryRef: deadlock.EntryRef{Key: "k", Created: 5}, Client: "a", Lock: "l", Room: 3, Calls: []string{"x"},
-		Before: []deadlock.Before{{EntryRef: deadlock.EntryRef{Key: "j", Created: 4}, Client: "b", Permits: 2}},
+		Key: "k", Created: 5, Client: "a", Lock: "l", Room: 3, Calls: []string{"x"},
+		Before: []deadlock.Before{{Key: "j", Created: 4, Client: "b", Permits: 2}},
 	}}
 	peertest.Pin(t, waitsMethod, []string{"a", ""}, "\x29\x02\x01a\x00", waits, "\x00\x01\x13\x01k\x0a\x01a\x01l\x06\x01\x01x\x01\x06\x01j\x08\x01b\x04")
 }

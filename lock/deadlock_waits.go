@@ -89,7 +89,7 @@ func (tr *tracker) wait(w *waiter) deadlock.Wait {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	wait := deadlock.Wait{
-		EntryRef: deadlock.EntryRef{Key: w.key, Created: w.created}, Client: w.client, Lock: strings.TrimSuffix(tr.prefix, "/"), Calls: []string{w.attempt},
+		Key: w.key, Created: w.created, Client: w.client, Lock: strings.TrimSuffix(tr.prefix, "/"), Calls: []string{w.attempt},
 	}
 	if tr.queue == nil {
 		return wait
@@ -105,7 +105,7 @@ func (tr *tracker) wait(w *waiter) deadlock.Wait {
 func (tr *tracker) before(e *queue.Key) (all []deadlock.Before) {
 	first := tr.queue.First()
 	for k := first; k != e && len(all) < maxBefore && (k.Holds || e.Compatible(first)); k = k.Next() {
-		b := deadlock.Before{EntryRef: deadlock.EntryRef{Key: k.Name, Created: k.Created}, Client: k.Client}
+		b := deadlock.Before{Key: k.Name, Created: k.Created, Client: k.Client}
 		if k.Compatible(e) {
 			b.Permits = k.Permits
 		}

@@ -265,7 +265,7 @@ func (t *ticket) record(l enlistment, result *lockcmd.Result, err error) (lockcm
 // create returns a new entry and the command that stores it.
 func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	r := t.r
-	e := &Standing{EntryRef: EntryRef{Key: t.key, Lease: r.Session}, Entry: *r.kind()}
+	e := &Standing{Key: t.key, Lease: r.Session, Entry: *r.kind()}
 	e.Client, e.HolderName, e.Metadata, e.Asked = r.Client, queue.Label(r.HolderName), r.Metadata, epoch(t.s.now())
 	e.Own, e.TTL, e.Delay = r.Session == 0, t.ttl, seconds(r.Delay)
 	e.Calls = withAttempt(nil, t.request, t.id)

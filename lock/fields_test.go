@@ -51,7 +51,7 @@ func TestOtherKeysAreNotQueued(t *testing.T) {
 		w := e.watch(0)
 		nested := e.take(&Request{Name: "l/b", TTL: time.Hour})
 		for _, token := range []int64{nested.Token, e.put("l/config/url", 0), e.put("l/plain", 0), e.put("l/service", 1), e.put("l/1", 0)} {
-			e.holds(&Grant{Name: "l", EntryRef: EntryRef{Token: token}}, false)
+			e.holds(&Grant{Name: "l", Token: token}, false)
 			check(e.t, releaseError(e.Release(e.ctx(), "l", "", token, "")))
 			_, err := e.Renew(e.ctx(), "l", "", token, 0)
 			if forced := e.ForceRelease(e.ctx(), "l", token, "r"); !errors.Is(forced, ErrNotHolder) || !errors.Is(err, ErrNotHolder) {

@@ -92,7 +92,7 @@ func (x *index) remove(key string) bool {
 
 // updateLeftovers lists or unlists the lock-delay keys and hold keys of a token, after a change to the keys with that token.
 func (x *index) updateLeftovers(token int64) {
-	x.delayKeys.Ascend(&Standing{EntryRef: EntryRef{Token: token}}, func(e *Standing) bool {
+	x.delayKeys.Ascend(&Standing{Token: token}, func(e *Standing) bool {
 		switch {
 		case e.Token != token:
 			return false
@@ -128,7 +128,7 @@ func (x *index) get(key string) *Standing {
 
 // firstWithToken returns a copy of the first entry with a token, or nil.
 func firstWithToken(tree *btree.BTreeG[*Standing], token int64) (found *Standing) {
-	tree.Ascend(&Standing{EntryRef: EntryRef{Token: token}}, func(e *Standing) bool {
+	tree.Ascend(&Standing{Token: token}, func(e *Standing) bool {
 		if e.Token == token {
 			found = new(*e)
 		}

@@ -146,9 +146,9 @@ func TestDeadlockProofsPassThoseOfADeadShard(t *testing.T) {
 		e.store = deadProofs{e.store}
 		put, err := direct.To(e.router).Put(e.t.Context(), &pb.PutRequest{Key: []byte("l/1")})
 		check(e.t, err)
-		waits := []deadlock.Wait{{EntryRef: deadlock.EntryRef{Key: "l/1", Created: put.Header.Revision}}}
+		waits := []deadlock.Wait{{Key: "l/1", Created: put.Header.Revision}}
 		for i := range 100 * confirmConcurrency {
-			waits = append(waits, deadlock.Wait{EntryRef: deadlock.EntryRef{Key: fmt.Sprint("z/", i)}})
+			waits = append(waits, deadlock.Wait{Key: fmt.Sprint("z/", i)})
 		}
 		if len(e.confirmEntries([]deadlock.Deadlock{{Proof: waits}})) != 1 {
 			e.t.Error("the entry on the healthy shard was not proved")

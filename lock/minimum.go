@@ -130,7 +130,7 @@ func (s *Service) endOnTime(ctx context.Context, c *countdown) {
 	if !ok {
 		return
 	}
-	hold := Standing{EntryRef: EntryRef{Key: c.key, Lease: c.lease}, Entry: Entry{Auxiliary: true}, mod: c.mod}
+	hold := Standing{Key: c.key, Lease: c.lease, Auxiliary: true, mod: c.mod}
 	s.background(&limit, func() {
 		s.persist(c.duration(), c.key, func(ctx context.Context) error {
 			_, err := s.execute(ctx, hold.deleteCommand(), router.BeyondQuota)

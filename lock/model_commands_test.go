@@ -23,13 +23,13 @@ func TestModelWithCommands(t *testing.T) {
 // A command that is refused changes nothing, and no command leaves a key without its lease.
 func FuzzCommand(f *testing.F) {
 	holder := func() (*Standing, *lockcmd.Command) {
-		e := &Standing{EntryRef: EntryRef{Key: "l/1"}, Entry: Entry{Own: true, TTL: 5, Delay: 5}}
+		e := &Standing{Key: "l/1", Own: true, TTL: 5, Delay: 5}
 		c := e.grantCommand(keys.LeaseAt(2))
 		e.mod = 2
 		return e, c
 	}
 	e, _ := holder()
-	try := (&Standing{EntryRef: EntryRef{Key: "l/7", Lease: modelSession}}).putCommand()
+	try := (&Standing{Key: "l/7", Lease: modelSession}).putCommand()
 	try.Check = &lockcmd.Check{Required: true, Capacity: 2, Room: 1}
 	for _, c := range []*lockcmd.Command{try, e.putCommand(), e.deleteCommand(), e.grantCommand(keys.LeaseAt(4))} {
 		payload, _ := raft.EncodeRequest(c)

@@ -100,7 +100,7 @@ func (r *ranking) dropOpen() {
 
 // offer ranks a complete queue, whose entries are in queue order. Decoding is slow, so it first tries to exclude the queue by its length.
 func (r *ranking) offer(dir string, kvs []*mvccpb.KeyValue) {
-	q := rankedQueue{rank: rank{name: dir[:len(dir)-1]}}
+	q := rankedQueue{name: dir[:len(dir)-1]}
 	if r.byWaiters {
 		q.waiters = len(kvs) - 1 // an upper bound
 	}

@@ -54,7 +54,7 @@ func (c *journalChange) created() *version {
 // version returns the version that the change wrote, which is a tombstone for a deletion. The result aliases c's key and value.
 func (c *journalChange) version() *version {
 	if c.deletes() {
-		return &version{header: header{mod: c.rev, dead: true}, key: c.key}
+		return &version{mod: c.rev, dead: true, key: c.key}
 	}
 	return c.created()
 }

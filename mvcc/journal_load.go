@@ -11,7 +11,7 @@ import (
 
 // loadJournal adds the young keys to st's tree, and restores the open segment.
 func (s *Store) loadJournal(st *state) error {
-	t := journalTail{journal: journal{db: s.db, layout: s.layout, open: newKeySet(), aged: newKeySet()}}
+	t := journalTail{db: s.db, layout: s.layout, open: newKeySet(), aged: newKeySet()}
 	var promoted int64
 	if err := readMeta(s.db, s.layout.meta(metaJournal), &promoted, &t.sealed); err != nil {
 		return err

@@ -173,7 +173,7 @@ func appendRecord(dst []byte, h *header, value []byte) []byte {
 func decodeRecord(b []byte) (version, error) {
 	switch {
 	case len(b) == 1 && b[0] == kindTombstone:
-		return version{header: header{dead: true}}, nil
+		return version{dead: true}, nil
 	case len(b) == 0 || b[0] == kindTombstone:
 		return version{}, fmt.Errorf("decode record of %d bytes: %w", len(b), ErrCorrupt)
 	case b[0] != kindPut:
@@ -193,7 +193,7 @@ func decodeRecord(b []byte) (version, error) {
 		return version{}, fmt.Errorf("decode lease: %w", ErrCorrupt)
 	}
 	value := b[n1+n2+n3:]
-	return version{header: header{create: int64(create), version: int64(number), lease: lease, size: int32(len(value))}, value: value}, nil
+	return version{create: int64(create), version: int64(number), lease: lease, size: int32(len(value)), value: value}, nil
 }
 
 func uvarintLen(v uint64) int {

@@ -48,7 +48,7 @@ func soughtVersion(iter *pebble.Iterator, valid bool, key, sought []byte) (versi
 }
 
 // missing returns the tombstone that stands for a key without a version.
-func missing(key []byte) version { return version{header: header{dead: true}, key: key} }
+func missing(key []byte) version { return version{dead: true, key: key} }
 
 // versionOf returns an item as a version. Its value is nil unless the item has it.
 func versionOf(it *item) version { return version{it.header, it.key(), it.value()} }

@@ -210,8 +210,8 @@ func (p peerCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.Au
 		return p.TransportCredentials.ServerHandshake(raw)
 	}
 	return raw, credentials.TLSInfo{
-		State:          state,
-		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
+		State:         state,
+		SecurityLevel: credentials.PrivacyAndIntegrity,
 	}, nil
 }
 

@@ -122,7 +122,7 @@ func TestAWrongResponseEndsTheTrial(t *testing.T) {
 }
 
 func TestAFailedRowHasNoResult(t *testing.T) {
-	m := &measurement{options: options{rounds: 3}, results: results{}}
+	m := &measurement{rounds: 3, results: results{}}
 	trials := 0
 	r := row{name: "row", once: true, run: func(t *trial) {
 		t.result = 1

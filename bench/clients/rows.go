@@ -100,11 +100,12 @@ func (r *row) record(measured, reference sample) {
 }
 
 func printTable(out io.Writer, rows []*row) error {
-	table := "| Call | Callers | Ratio | Cycles per second | Reference | Client CPU per cycle, µs |\n|---|--:|--:|--:|--:|--:|\n"
+	var table strings.Builder
+	table.WriteString("| Call | Callers | Ratio | Cycles per second | Reference | Client CPU per cycle, µs |\n|---|--:|--:|--:|--:|--:|\n")
 	for _, r := range rows {
-		table += fmt.Sprintf("| %s | %d | %.2f | %.0f | %.0f | %.0f |\n",
+		fmt.Fprintf(&table, "| %s | %d | %.2f | %.0f | %.0f | %.0f |\n",
 			r.title, r.trial.callers, rig.Median(r.ratios), rig.Median(r.rates), rig.Median(r.referenceRates), rig.Median(r.cpuPerCycle))
 	}
-	_, err := io.WriteString(out, table)
+	_, err := io.WriteString(out, table.String())
 	return err
 }

@@ -38,7 +38,7 @@ func TestRatioChart(t *testing.T) {
 }
 
 func TestSummaryDurations(t *testing.T) {
-	b := bench{options: options{duration: time.Minute}}
+	b := bench{duration: time.Minute}
 	var got []time.Duration
 	for _, g := range summary() {
 		got = append(got, b.timedFor(g.figures[0], variant{shards: 1}).duration)

@@ -36,7 +36,7 @@ func (b *bench) measureRow(ctx context.Context, r row, round int) (err error) {
 	}
 	for _, w := range r.workloads {
 		for _, n := range clients {
-			s := sample{subject: subject{binary: r.binary.name, row: r.name, layout: r.layout, workload: w, clients: n}, round: round}
+			s := sample{binary: r.binary.name, row: r.name, layout: r.layout, workload: w, clients: n, round: round}
 			if err := b.measure(ctx, &s, deployments); err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}

@@ -14,8 +14,8 @@ import (
 
 func sampleOf(binary, row string, rate, reference, machine float64) sample {
 	return sample{
-		subject:   subject{binary: binary, row: row, layout: presets[row].layout, workload: workloads[0]},
-		result:    result{rate: rate, cpu: 300, p50: 2, p99: 5, shares: []float64{1, 0.5}},
+		binary: binary, row: row, layout: presets[row].layout, workload: workloads[0],
+		rate: rate, cpu: 300, p50: 2, p99: 5, shares: []float64{1, 0.5},
 		reference: result{rate: reference, cpu: 200, shares: []float64{0.9}},
 		round:     1,
 		machine:   machine,

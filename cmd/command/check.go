@@ -34,7 +34,7 @@ type checker struct {
 }
 
 func checkCommand(s Streams) *cobra.Command {
-	c := &checker{connection: connection{awaitStragglers: true}}
+	c := &checker{awaitStragglers: true}
 	cmd := &cobra.Command{
 		Use: "check", Short: "Check that the cluster is healthy, or that a node or zone can be stopped",
 		Args: arguments(0, 0), ValidArgsFunction: cobra.NoFileCompletions,

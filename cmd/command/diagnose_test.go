@@ -25,7 +25,7 @@ func (noQuorum) ListShards(context.Context, *latchkeyv1.ListShardsRequest, ...gr
 
 func TestChangeWithoutAQuorumIsExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sh := &sharder{connection: connection{endpoints: "a,b,c,d,e,f,g", commandTimeout: 5 * time.Second}, calls: noQuorum{}}
+		sh := &sharder{endpoints: "a,b,c,d,e,f,g", commandTimeout: 5 * time.Second, calls: noQuorum{}}
 		attempts := 0
 		change := func(failure error) error {
 			_, err := sh.once(t.Context(), "", func() (*struct{}, error) {

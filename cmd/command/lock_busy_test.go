@@ -25,7 +25,7 @@ func TestBusyLockKeepsItsStatusIfTheHoldersAreUnreadable(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer etcd.Close()
-	f := &lockFlags{connection: connection{commandTimeout: time.Minute}, name: "a"}
+	f := &lockFlags{commandTimeout: time.Minute, name: "a"}
 	for _, busy := range []error{client.ErrNotAcquired, errStillBusy} {
 		code, err := f.acquireFailure(t.Context(), client.New(etcd), busy)
 		if code != exitNotAcquired || !errors.Is(err, busy) || err.Error() != busy.Error() {

@@ -46,7 +46,7 @@ const drainPoll = time.Second
 
 func placementCommand(s Streams) *cobra.Command {
 	s = s.synchronized()
-	p := &placer{sharder: sharder{notes: s.Err}}
+	p := &placer{notes: s.Err}
 	placement := &cobra.Command{Use: "placement", Short: "Show and configure the placement of replicas and automatic sharding"}
 	p.register(placement, s.Environ)
 	placement.PersistentFlags().BoolVar(&p.json, "json", false, "print the HTTP API's JSON")

@@ -78,7 +78,7 @@ func TestAFactorWithoutRedundancyIsSetWithAWarning(t *testing.T) {
 func wantPrinted(t *testing.T, show func(*placer, *placementStatus), status *placementStatus, want string) {
 	t.Helper()
 	var out strings.Builder
-	p := &placer{sharder: sharder{out: newPrinter(&out, false)}}
+	p := &placer{out: newPrinter(&out, false)}
 	show(p, status)
 	if err := p.out.flush(); err != nil || !regexp.MustCompile(want).MatchString(out.String()) {
 		t.Errorf("got\n%s\nand %v, want %s", &out, err, want)

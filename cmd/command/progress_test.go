@@ -42,7 +42,7 @@ func TestALongStepIsRepeatedWithItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shown strings.Builder
 		sh := &sharder{
-			connection: connection{endpoints: "a", commandTimeout: time.Second}, calls: new(slowMove),
+			endpoints: "a", commandTimeout: time.Second, calls: new(slowMove),
 			notes: Streams{Out: io.Discard, Err: &shown}.synchronized().Err, moved: latchkeyv1.MoveReplicaRequest{Shard: 3, From: "a", To: "b"},
 		}
 		const step = "moving shard 3 from a to b\n"

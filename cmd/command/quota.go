@@ -34,7 +34,7 @@ the quotas of all prefixes of its key. Deletes, releases and renewals are never
 rejected.`
 
 func quotaCommand(s Streams) *cobra.Command {
-	q := &quotaAdmin{sharder: sharder{notes: s.Err}}
+	q := &quotaAdmin{notes: s.Err}
 	quota := &cobra.Command{Use: "quota", Short: "Limit the bytes, keys and writes per second under key prefixes"}
 	q.register(quota, s.Environ)
 	quota.PersistentFlags().BoolVar(&q.json, "json", false, "print the HTTP API's JSON")

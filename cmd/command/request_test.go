@@ -50,7 +50,7 @@ func TestListingLocksOutlastsTheTimeoutOnAWorkingCluster(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var shown strings.Builder
-			in := &inspector{connection: connection{commandTimeout: timeout}, locks: tc.store, kv: tc.store, notes: &shown}
+			in := &inspector{commandTimeout: timeout, locks: tc.store, kv: tc.store, notes: &shown}
 			began := time.Now()
 			_, err := in.page(t.Context(), new(latchkeyv1.ListRequest))
 			if took := time.Since(began); !errors.Is(err, tc.want) || took != tc.took || !strings.Contains(shown.String(), "2s: searching") {

@@ -38,7 +38,7 @@ type usageRanker struct {
 }
 
 func usageCommand(s Streams) *cobra.Command {
-	u := &usageRanker{sharder: sharder{notes: s.Err}}
+	u := &usageRanker{notes: s.Err}
 	u.keepAlive = watchKeepAlive // detects a node that dies during the scan
 	cmd := &cobra.Command{
 		Use: "usage [PREFIX]", Short: "Rank prefixes by stored bytes, rank prefixes and users by recent writes, and suggest split keys",

@@ -68,9 +68,8 @@ func (m *Mutexes) note(ctx context.Context, err error) {
 		return
 	}
 	s := status.Convert(err)
-	var known rpctypes.EtcdError
 	text := s.Code().String() + ": " + s.Message()
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		text = known.Code().String() + ": " + known.Error()
 	}
 	m.mu.Lock()

@@ -227,12 +227,13 @@ func (w *Reshards) settled(ctx context.Context) error {
 func (w *Reshards) LogProgress(ctx context.Context, nodes []*Node, interval time.Duration, log func(line string)) {
 	began := time.Now()
 	for timing.Sleep(ctx, interval); ctx.Err() == nil; timing.Sleep(ctx, interval) {
-		line := fmt.Sprintf("%v %v; disk use in MiB:", time.Since(began).Round(time.Second), w)
+		var line strings.Builder
+		fmt.Fprintf(&line, "%v %v; disk use in MiB:", time.Since(began).Round(time.Second), w)
 		for _, n := range nodes {
 			if size, err := n.Stored(); err == nil {
-				line += fmt.Sprintf(" %s=%.1f", n.Name, float64(size)/(1<<20))
+				fmt.Fprintf(&line, " %s=%.1f", n.Name, float64(size)/(1<<20))
 			}
 		}
-		log(line)
+		log(line.String())
 	}
 }

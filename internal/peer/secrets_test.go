@@ -87,7 +87,7 @@ func TestKeyIsDroppedDuringAHandshake(t *testing.T) {
 		t.Fatalf("the node did not prove its current key: %v", err)
 	}
 	drop()
-	h.prove(asCaller, greeting{Hello: Hello{Node: 2}, Purpose: carriesCalls})
+	h.prove(asCaller, greeting{Node: 2, Purpose: carriesCalls})
 	var v decision
 	if _, err := h.receiveProved(asDecision, &v); err != nil || v.Refused != RefusedCluster {
 		t.Errorf("the decision is %+v: %v", v, err)

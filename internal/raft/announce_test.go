@@ -65,7 +65,7 @@ func TestAnnouncingGoesWithNumbers(t *testing.T) {
 	for name, answers := range map[string]bool{"the oracle answers": true, "the other is given up": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				oracle := &stuck{counter: counter{last: 1}}
+				oracle := &stuck{last: 1}
 				c := makeCluster(t, 3, cluster{oracle: oracle})
 				defer c.close()
 				a, _ := c.leader(0)

@@ -18,7 +18,7 @@ type blockingOracle struct {
 }
 
 func newBlockingOracle() *blockingOracle {
-	return &blockingOracle{counter: counter{last: 1}, claimed: make(chan struct{}, 1), prove: make(chan struct{})}
+	return &blockingOracle{last: 1, claimed: make(chan struct{}, 1), prove: make(chan struct{})}
 }
 
 func (o *blockingOracle) Ask(ctx context.Context, count int, by Leading) (Block, error) {

@@ -8,11 +8,11 @@ import (
 // A command with Follows enters the log after the ready commands with lower revisions, even if they do not fit into its
 // batch, and before those with higher ones. No lower revision is used afterwards.
 func TestPlaceBehindANumber(t *testing.T) {
-	plain := func(follows int64) *call { return &call{Proposal: Proposal{Follows: follows}} }
+	plain := func(follows int64) *call { return &call{Follows: follows} }
 	numbered := func(size int, numbers ...int64) *group {
 		g := &group{first: numbers[0]}
 		for _, n := range numbers {
-			g.calls = append(g.calls, &call{rev: n, Proposal: Proposal{Payload: make([]byte, size)}})
+			g.calls = append(g.calls, &call{rev: n, Payload: make([]byte, size)})
 		}
 		return g
 	}

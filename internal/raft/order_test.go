@@ -165,7 +165,7 @@ func (o *stuck) Ask(ctx context.Context, count int, by Leading) (Block, error) {
 // A CloseRevision that waits for an earlier oracle request fails when the term ends, without waiting for that request's timeout.
 func TestPromiseEndsWithTheLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		oracle := &stuck{counter: counter{last: 1}}
+		oracle := &stuck{last: 1}
 		c := makeCluster(t, 3, cluster{oracle: oracle})
 		defer c.close()
 		a, _ := c.leader(0)

@@ -88,7 +88,7 @@ func (t *turns) inFlight() int {
 // partition.
 func TestTurnsComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		oracle := &stuck{counter: counter{last: 1}}
+		oracle := &stuck{last: 1}
 		c := makeCluster(t, 3, cluster{oracle: oracle})
 		defer c.close()
 		for round := range 6 {

@@ -91,7 +91,7 @@ func TestPeriodicCompactionKeepsItsWholeRetention(t *testing.T) {
 	for _, period := range []time.Duration{10 * time.Second, time.Hour, 65 * time.Minute, 24*time.Hour + time.Second} {
 		for _, leadsAfter := range []time.Duration{0, period * 5 / 2} {
 			synctest.Test(t, func(t *testing.T) {
-				s := &aging{growing: growing{start: time.Now()}}
+				s := &aging{start: time.Now()}
 				k := StartRetention(RetentionConfig{
 					Store: s, Period: period, Log: slog.New(slog.DiscardHandler),
 					Leads: func() bool { return time.Since(s.start) >= leadsAfter },

@@ -14,12 +14,12 @@ import (
 
 // current is the response of this binary.
 func current(node uint64) peerVersion {
-	return peerVersion{binaryInfo: binaryInfo{Supported: system.Version, Oldest: system.OldestVersion}, node: node}
+	return peerVersion{Supported: system.Version, Oldest: system.OldestVersion, node: node}
 }
 
 // released is the response of a release up to 1.3.
 func released(node uint64, supported uint32) peerVersion {
-	return peerVersion{binaryInfo: binaryInfo{Supported: supported}, node: node}
+	return peerVersion{Supported: supported, node: node}
 }
 
 func down(node uint64) peerVersion { return peerVersion{node: node, err: peer.ErrUnsent} }

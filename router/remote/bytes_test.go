@@ -76,7 +76,7 @@ func TestBytesOfBarriers(t *testing.T) {
 func TestBytesOfLeases(t *testing.T) {
 	ctx := t.Context()
 	gives(t, int64(30))(script{t, "\x15\x09\x0a\x07", "\x00\x3c"}.leader().Renew(ctx, 7, 5))
-	ahead := shard.Ahead{TTL: 30, BatchID: raft.BatchID{Term: 2, Number: 3}}
+	ahead := shard.Ahead{TTL: 30, Term: 2, Number: 3}
 	gives(t, ahead)(script{t, "\x20\x09\x0a\x07", "\x00\x3c\x02\x03"}.leader().RenewAhead(ctx, 7, 5))
 	gives(t, []int64{30, -1})(script{t, "\x49\x09\x02\x0a\x0c\x07", "\x00\x02\x3c\x01"}.leader().RenewBatch(ctx, 7, []int64{5, 6}))
 	gives(t, shard.LeaseLife{}, false)(script{t, "\x16\x09\x0a\x00\x07", "\x00"}.leader().TimeToLive(ctx, 7, 5, false))
@@ -91,7 +91,7 @@ func TestBytesOfLeases(t *testing.T) {
 const pinnedLifeBytes = "\x00\x0a\x3c\x08\x04\x01\x05\x03\x01a\x00\x01\x06\x07\x09"
 
 var pinnedLife = shard.LeaseLife{
-	Record:    lease.Record{ID: 5, TTL: 30, Incarnation: 8, Checkpoint: 2 * time.Nanosecond, Ending: true},
+	ID: 5, TTL: 30, Incarnation: 8, Checkpoint: 2 * time.Nanosecond, Ending: true,
 	Remaining: -3, Keys: [][]byte{[]byte("a"), {}}, RegisteredShards: []uint64{6}, Term: 7, Unregistered: 9,
 }
 

@@ -36,7 +36,7 @@ func TestForwardedListResponses(t *testing.T) {
 		"bad index":    {"\x00" + at(0, raft.ErrNotLeader) + at(3, raft.ErrNotLeader), unknown},
 		"truncated":    {"\x00" + at(0, raft.ErrNotLeader) + "\x01\x09", unknown},
 	} {
-		l := remoteLeader{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
+		l := remoteLeader{mesh: fixedResponse(tc.response)}
 		for i, err := range l.forwardList(t.Context(), make([]shard.Command, len(tc.want))) {
 			if !errors.Is(err, tc.want[i]) {
 				t.Errorf("%s: command %d got %v, want %v", name, i, err, tc.want[i])

@@ -43,7 +43,7 @@ func (l *Leaders) Leader(shardID uint64) leader.Leader {
 	if node == 0 {
 		return nil
 	}
-	found := &remoteLeader{shardCalls: shardCalls{client: client{mesh: l.Mesh, node: node, over: over}, shardID: shardID}, data: d}
+	found := &remoteLeader{mesh: l.Mesh, node: node, over: over, shardID: shardID, data: d}
 	found.forwarder = &l.forwarder
 	return found
 }

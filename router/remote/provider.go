@@ -21,7 +21,7 @@ var _ leader.Providers = Providers{}
 // Provider returns a node's replica of a shard.
 func (h Providers) Provider(to provider.Target, shardID uint64, note func(*provider.Status)) leader.Provider {
 	wrapped := &envelope{mesh: h.Mesh, shardID: shardID, note: note}
-	return &remoteProvider{shardCalls: shardCalls{client: client{mesh: wrapped, node: to.Node, over: to.Over}, shardID: shardID}}
+	return &remoteProvider{mesh: wrapped, node: to.Node, over: to.Over, shardID: shardID}
 }
 
 // remoteProvider is a replica on another node.

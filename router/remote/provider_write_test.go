@@ -25,7 +25,7 @@ func TestWriteListResponses(t *testing.T) {
 		"empty":         {"", unknown},
 		"too few":       {ok + declined, unknown},
 	} {
-		h := remoteProvider{shardCalls: shardCalls{client: client{mesh: fixedResponse(tc.response)}}}
+		h := remoteProvider{mesh: fixedResponse(tc.response)}
 		for i, o := range h.Write(t.Context(), make([]shard.Command, len(tc.want)), shard.NoWait) {
 			if !errors.Is(o.Err, tc.want[i]) || (o.Result == nil) == (o.Err == nil) {
 				t.Errorf("%s: write %d got %v and %v, want %v", name, i, o.Result, o.Err, tc.want[i])

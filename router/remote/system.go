@@ -16,7 +16,7 @@ func SystemLeader(mesh peercall.Mesh, c *system.Cluster) system.Leader {
 	if node == 0 || node == c.MemberID() {
 		return nil
 	}
-	return &systemLeader{client: client{mesh: mesh, node: node, over: over}}
+	return &systemLeader{mesh: mesh, node: node, over: over}
 }
 
 // systemLeader is the system shard's leader on another node.

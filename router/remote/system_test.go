@@ -65,7 +65,7 @@ func systemAt(t *testing.T, l system.Leader) (*systemLeader, *direct) {
 	if l != nil {
 		ServeSystem(&d.server, l)
 	}
-	return &systemLeader{client: client{mesh: d, node: 2, over: t.Context()}}, d
+	return &systemLeader{mesh: d, node: 2, over: t.Context()}, d
 }
 
 func TestSystemCallsTravel(t *testing.T) {
@@ -99,7 +99,7 @@ func TestSystemCallsTravel(t *testing.T) {
 		}
 	}
 	there.since, there.proved = raft.Since{Term: 8, Unnamed: 1}, []bool{true, false}
-	claims := []raft.Claim{{Leading: raft.Leading{ShardID: 4, Term: 5}, Since: there.since}, {Leading: raft.Leading{ShardID: 6, Term: 7}}}
+	claims := []raft.Claim{{ShardID: 4, Term: 5, Since: there.since}, {ShardID: 6, Term: 7}}
 	since, proved, err := l.CheckClaims(t.Context(), claims)
 	if since != there.since || !slices.Equal(proved, there.proved) || err != nil || there.heard != fmt.Sprintf("prove %v", claims) {
 		t.Errorf("proved %v since %v, %v; asked %q", proved, since, err, there.heard)
@@ -170,7 +170,7 @@ func TestSystemErrorsTravel(t *testing.T) {
 // A command whose answer can't be read may have applied.
 func TestUnreadableAnswerLeavesTheOutcomeOpen(t *testing.T) {
 	for _, answer := range []string{"", "\x00", "\x00\x01", "\x00\x01\x63", "\xc8"} {
-		l := &systemLeader{client: client{mesh: fixedResponse(answer), node: 2, over: t.Context()}}
+		l := &systemLeader{mesh: fixedResponse(answer), node: 2, over: t.Context()}
 		if _, _, err := l.Propose(t.Context(), 1, nil); !errors.Is(err, raft.ErrTimeout) {
 			t.Errorf("proposed, answered %q: %v", answer, err)
 		}
@@ -180,7 +180,7 @@ func TestUnreadableAnswerLeavesTheOutcomeOpen(t *testing.T) {
 // A question that may be repeated ends with the term that it was put in.
 func TestSystemCallsEndWithTheTerm(t *testing.T) {
 	over, end := context.WithCancel(t.Context())
-	l := &systemLeader{client: client{mesh: silent{}, node: 2, over: over}}
+	l := &systemLeader{mesh: silent{}, node: 2, over: over}
 	end()
 	if _, err := l.Confirm(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
 		t.Errorf("confirmed by a node that says nothing: %v", err)

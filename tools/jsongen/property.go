@@ -102,12 +102,12 @@ func extraProperty(e *extra, bodies []*body) (*property, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("an extra embeds the unknown body %s", e.Embed)
 		}
-		return &property{form: form{goType: "*" + bodies[i].goName()}, name: e.Embed, embedded: bodies[i]}, nil
+		return &property{goType: "*" + bodies[i].goName(), name: e.Embed, embedded: bodies[i]}, nil
 	}
 	for _, scalar := range scalars {
 		if scalar.schema.Type == e.Schema.Type && scalar.schema.Format == e.Schema.Format {
 			return &property{
-				form: form{goType: scalar.goType, schema: e.Schema}, name: e.Name, omitEmpty: e.OmitEmpty,
+				goType: scalar.goType, schema: e.Schema, name: e.Name, omitEmpty: e.OmitEmpty,
 				value: cmp.Or(e.Value, unexported(exported(e.Name))), parameter: e.Value == "",
 			}, nil
 		}

@@ -129,7 +129,7 @@ func TestConcurrentClustersPickDifferentPorts(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	picked := make(map[int]bool)
 	for range 60 {
-		d, err := openDirectory(t.Context(), Config{Layout: Layout{Nodes: maxNodes, Shards: 1}})
+		d, err := openDirectory(t.Context(), Config{Nodes: maxNodes, Shards: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,7 +35,7 @@ type tombstones struct {
 
 func newTombstones(s *Store, base int64, end []byte, ignoreCompaction bool) *tombstones {
 	return &tombstones{
-		history: history{store: s}, ignoreCompaction: ignoreCompaction,
+		store: s, ignoreCompaction: ignoreCompaction,
 		end: end, since: base + 1, remembered: make(map[string]bool), next: base + 1, room: maxRememberedBytes,
 	}
 }

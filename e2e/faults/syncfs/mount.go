@@ -18,7 +18,7 @@ func mount(at, source string, root fs.InodeEmbedder) (*fuse.Server, error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	server, err := fs.Mount(at, root, &fs.Options{
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: source, Name: "syncfs"},
+		DirectMountStrict: true, FsName: source, Name: "syncfs",
 	})
 	if err != nil {
 		return nil, err

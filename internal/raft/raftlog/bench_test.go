@@ -37,10 +37,10 @@ func BenchmarkSave(b *testing.B) {
 			for b.Loop() {
 				index++
 				save(b, l, raftpb.Update{
-					ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: index - 1},
+					ShardID: 1, ReplicaID: 1, Term: 1, Commit: index - 1,
 					EntriesToSave: []raftpb.Entry{{Index: index, Term: 1, Cmd: cmd}},
 				})
-				save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: index}})
+				save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, Term: 1, Commit: index})
 				if index%20_000 == 0 {
 					b.StopTimer()
 					compact(b, l, index)
@@ -64,7 +64,7 @@ func BenchmarkSaveManyShards(b *testing.B) {
 				id := shard.Add(1)
 				for index := uint64(1); p.Next(); index++ {
 					save(b, l, raftpb.Update{
-						ShardID: id, ReplicaID: 1, State: raftpb.State{Term: 1},
+						ShardID: id, ReplicaID: 1, Term: 1,
 						EntriesToSave: []raftpb.Entry{{Index: index, Term: 1, Cmd: cmd}},
 					})
 				}
@@ -80,7 +80,7 @@ func BenchmarkIterateEntries(b *testing.B) {
 	for i := range uint64(1000) {
 		entries = append(entries, raftpb.Entry{Index: 1 + i, Term: 1, Cmd: make([]byte, 256)})
 	}
-	save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries})
+	save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, Term: 1, EntriesToSave: entries})
 	b.ReportAllocs()
 	for b.Loop() {
 		got, _, err := l.IterateEntries(nil, 0, 1, 1, 1, 1001, 1<<30)
@@ -102,7 +102,7 @@ func BenchmarkOpen(b *testing.B) {
 		for j := range uint64(100) {
 			entries = append(entries, raftpb.Entry{Index: 1 + 100*i + j, Term: 1, Cmd: make([]byte, 256)})
 		}
-		save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: entries})
+		save(b, l, raftpb.Update{ShardID: 1, ReplicaID: 1, Term: 1, EntriesToSave: entries})
 	}
 	for b.Loop() {
 		if err := l.Close(); err != nil {

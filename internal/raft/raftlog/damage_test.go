@@ -19,7 +19,7 @@ func appendEntries(t *testing.T, l *Log, from, to uint64) {
 	t.Helper()
 	for index := from; index <= to; index++ {
 		err := l.SaveRaftState([]raftpb.Update{{
-			ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1, Commit: index - 1},
+			ShardID: 1, ReplicaID: 1, Term: 1, Commit: index - 1,
 			EntriesToSave: []raftpb.Entry{{Index: index, Term: 1, Cmd: []byte(strings.Repeat("x", 200))}},
 		}}, 1)
 		if err != nil {
@@ -101,7 +101,7 @@ func TestSalvageDropsEntriesThatMayBeReplaced(t *testing.T) {
 	appendEntries(t, l, 1, 3)
 	replacement := l.last().end
 	for index := uint64(3); index <= 5; index++ {
-		u := raftpb.Update{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 2, Commit: 2}, EntriesToSave: []raftpb.Entry{{Index: index, Term: 2}}}
+		u := raftpb.Update{ShardID: 1, ReplicaID: 1, Term: 2, Commit: 2, EntriesToSave: []raftpb.Entry{{Index: index, Term: 2}}}
 		if err := l.SaveRaftState([]raftpb.Update{u}, 1); err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func TestSalvageAfterALostCheckpoint(t *testing.T) {
 	fs := vfs.NewMem()
 	l := open(t, fs)
 	save := func(index, term uint64, size int) {
-		u := raftpb.Update{ShardID: 2, ReplicaID: 1, State: raftpb.State{Term: term, Commit: term - 1}, EntriesToSave: []raftpb.Entry{{Index: index, Term: term, Cmd: make([]byte, size)}}}
+		u := raftpb.Update{ShardID: 2, ReplicaID: 1, Term: term, Commit: term - 1, EntriesToSave: []raftpb.Entry{{Index: index, Term: term, Cmd: make([]byte, size)}}}
 		if err := l.SaveRaftState([]raftpb.Update{u}, 1); err != nil {
 			t.Fatal(err)
 		}

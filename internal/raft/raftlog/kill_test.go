@@ -18,7 +18,7 @@ func TestKillRestartPowerCut(t *testing.T) {
 	l := open(t, fs)
 	want := &kept{first: 1, state: raftpb.State{Term: 1, Commit: 1}, entries: []raftpb.Entry{{Index: 1, Term: 1, Cmd: make([]byte, 1000)}}}
 	err := errors.Join(
-		l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: raftpb.State{Term: 1}, EntriesToSave: want.entries}}, 1),
+		l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, Term: 1, EntriesToSave: want.entries}}, 1),
 		l.SaveRaftState([]raftpb.Update{{ShardID: 1, ReplicaID: 1, State: want.state}}, 1),
 		l.closeFiles(),
 		open(t, fs).closeFiles(),

@@ -271,7 +271,7 @@ func TestDamageIsToldFromTornTail(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	update := raftpb.Update{ShardID: 9, ReplicaID: 9, State: raftpb.State{Term: 1}}
+	update := raftpb.Update{ShardID: 9, ReplicaID: 9, Term: 1}
 	if err := l.SaveRaftState([]raftpb.Update{update}, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -429,11 +429,11 @@ func TestFsyncs(t *testing.T) {
 			t.Errorf("%d fsyncs, want %d: %v", got, want, u)
 		}
 	}
-	save(raftpb.Update{State: raftpb.State{Term: 1}}, 1)
-	save(raftpb.Update{State: raftpb.State{Term: 1, Vote: 2}}, 1)
-	save(raftpb.Update{State: raftpb.State{Term: 1, Vote: 2}, EntriesToSave: entry(1)}, 1)
-	save(raftpb.Update{State: raftpb.State{Term: 1, Vote: 2, Commit: 1}}, 0)
-	save(raftpb.Update{State: raftpb.State{Term: 1, Vote: 2, Commit: 1}}, 0)
+	save(raftpb.Update{Term: 1}, 1)
+	save(raftpb.Update{Term: 1, Vote: 2}, 1)
+	save(raftpb.Update{Term: 1, Vote: 2, EntriesToSave: entry(1)}, 1)
+	save(raftpb.Update{Term: 1, Vote: 2, Commit: 1}, 0)
+	save(raftpb.Update{Term: 1, Vote: 2, Commit: 1}, 0)
 	save(raftpb.Update{Snapshot: raftpb.Snapshot{Index: 5, Term: 1}}, 1)
 	save(raftpb.Update{}, 0)
 	if rs, err := l.ReadRaftState(1, 1, 5); err != nil || rs.State.Commit != 5 {
@@ -454,7 +454,7 @@ func TestStepsShareFsyncs(t *testing.T) {
 	const workers = 8
 	for i := range uint64(workers) {
 		wg.Go(func() {
-			if err := l.SaveRaftState([]raftpb.Update{{ShardID: i, ReplicaID: 1, EntriesToSave: entry(1), State: raftpb.State{Term: 1}}}, i); err != nil {
+			if err := l.SaveRaftState([]raftpb.Update{{ShardID: i, ReplicaID: 1, EntriesToSave: entry(1), Term: 1}}, i); err != nil {
 				t.Error(err)
 			}
 		})
@@ -484,7 +484,7 @@ func TestFailedWriteEndsTheLog(t *testing.T) {
 	s.mu.Lock()
 	s.fails = errors.New("disk")
 	s.mu.Unlock()
-	update := []raftpb.Update{{ShardID: 1, ReplicaID: 1, EntriesToSave: entry(1), State: raftpb.State{Term: 1}}}
+	update := []raftpb.Update{{ShardID: 1, ReplicaID: 1, EntriesToSave: entry(1), Term: 1}}
 	if err := l.SaveRaftState(update, 1); !errors.Is(err, s.fails) {
 		t.Errorf("a failed fsync: %v", err)
 	}

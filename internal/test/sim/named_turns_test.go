@@ -113,9 +113,9 @@ func TestSharedRequestRecordsEveryShard(t *testing.T) {
 		oracle := c.node(2).cluster
 		const term = 1000
 		all := raft.JoinPortions([]raft.Portion{
-			{Leading: raft.Leading{ShardID: shardA, Term: term}, Count: 1},
-			{Leading: raft.Leading{ShardID: shardB, Term: term + 1, Confined: true}, Count: 2},
-			{Leading: raft.Leading{ShardID: shardC, Term: term + 2, Confined: true}, Count: 3},
+			{ShardID: shardA, Term: term, Count: 1},
+			{ShardID: shardB, Term: term + 1, Confined: true, Count: 2},
+			{ShardID: shardC, Term: term + 2, Confined: true, Count: 3},
 		})
 		block := must(c.tb, meanwhile(func() (raft.Block, error) { return oracle.Ask(c.ctx, all.Count, all.Leading) }))
 		now := must(c.tb, meanwhile(func() (raft.Block, error) { return oracle.Ask(c.ctx, 0, raft.Leading{}) }))

@@ -125,11 +125,11 @@ func TestWhoWasNeverAddedIsRemoved(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &leaving{}
 				gone := map[uint64]struct{}{2: {}}
-				data := &letGo{group: group{have: raft.Members{Voters: hosts(1)}}, id: 2}
+				data := &letGo{have: raft.Members{Voters: hosts(1)}, id: 2}
 				if tc.removed {
 					data.have.Removed = gone
 				}
-				sys := &letGo{group: group{have: raft.Members{Voters: hosts(1), Removed: gone}}, id: shardmap.SystemShard, term: 1}
+				sys := &letGo{have: raft.Members{Voters: hosts(1), Removed: gone}, id: shardmap.SystemShard, term: 1}
 				d := Start(Config{
 					Record: r, Groups: func() []Group { return []Group{sys, data} },
 					Host: func(uint64, uint64) string { return "host" },

@@ -76,7 +76,7 @@ func TestMovedReplicasSwapTheirVote(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &moving{group: group{have: raft.Members{Voters: hosts(1, 2, 3), NonVoting: hosts(4)}}, dead: tc.dead}
+				m := &moving{have: raft.Members{Voters: hosts(1, 2, 3), NonVoting: hosts(4)}, dead: tc.dead}
 				d := Start(Config{
 					Record: m, Linger: 7 * time.Second, Log: slog.New(slog.DiscardHandler),
 					Groups:  func() []Group { return []Group{m} },
