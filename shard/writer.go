@@ -39,6 +39,8 @@ func WriteOne(ctx context.Context, to Writer, g *Precondition, kind Kind, reques
 // WriteStep replicates a transaction step, and returns a commit.Prepared or a commit.Outcome. Errors are those of
 // Data.Write, ErrAborted and ErrYounger. A failed Prepare may still lock its keys, unless the error is
 // raft.ErrNotApplied, raft.ErrNotLeader, ErrYounger or a rejection by apply.
+//
+// The caller must never change s again, because a forwarded step can be encoded after WriteStep has returned.
 func WriteStep(ctx context.Context, to Writer, g *Precondition, s *Step) (any, error) {
 	o := to.Write(ctx, []Command{{Precondition: g, Kind: s.kind(), Step: s}}, MayWait)[0]
 	return o.Result, o.Err

@@ -51,11 +51,16 @@ func failureOf(o raft.Outcome) error {
 	return o.Err
 }
 
+// forwards reports whether a method forwards commands. A provider does not pass those on: it would give each a new ID, and
+// the gateway's replica would never report the outcome.
+func forwards(number byte) bool {
+	return number == forwardMethod.Number || number == forwardListMethod.Number
+}
+
 // Unhurried reports whether a response may be delayed, because no caller waits for it. The gateway learns the outcome
 // of a successfully forwarded command from its own replica.
 func Unhurried(request, response []byte) bool {
-	forwarded := len(request) > 0 && (request[0] == forwardMethod.Number || request[0] == forwardListMethod.Number)
-	return forwarded && peercall.Empty(response)
+	return len(request) > 0 && forwards(request[0]) && peercall.Empty(response)
 }
 
 // forwarder lets small commands for one leader share a call. Each keeps its own ID, term and outcome.

@@ -108,7 +108,7 @@ func (s *providerServer) carryOut(ctx context.Context, shardID uint64, call []by
 			a, status, err = s.providing.Query(ctx, shardID, q.request)
 			return a, err
 		})
-	case handle != nil:
+	case handle != nil && !forwards(number):
 		body, err = handle(ctx, fields, func(ctx context.Context, _ uint64, fn func(context.Context, leader.Leader) error) (err error) {
 			served = true
 			status, err = s.providing.CallLeader(ctx, shardID, fn)
