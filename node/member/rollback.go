@@ -26,13 +26,16 @@ func (m *Member) checkRollback() <-chan struct{} {
 		Store: m.c.Backups, Cluster: m.Cluster, Member: m.Cluster.MemberID(), New: m.Founding(), Log: m.log,
 		Confirm: m.alarmBarrier.await, Revision: m.linearizableRevision, PeerChecked: m.peerCheckedRollback,
 	})
-	m.Calls.Serve(checkedMethod, func(context.Context, peercall.None) (bool, error) { return m.Rollback.Checked(), nil })
 	m.life.Go(m.Rollback.Run)
 	return m.Rollback.Admitted()
 }
 
 // checkedMethod asks whether a node or one of its peers has finished the check. The caller then passes a read barrier.
 var checkedMethod = peercall.Node.Declare(115, "RollbackChecked", peercall.AnyNode, peercall.Nothing, (*peercall.Wire).Bool)
+
+func (m *Member) serveChecked(context.Context, peercall.None) (bool, error) {
+	return m.Rollback != nil && m.Rollback.Checked(), nil
+}
 
 // peerCheckedRollback reports whether another member has finished its check for a rollback.
 func (m *Member) peerCheckedRollback(ctx context.Context) bool {

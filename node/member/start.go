@@ -125,6 +125,7 @@ func (m *Member) StartRouter() {
 	m.life.Go(m.saveResolved)
 	m.Placement.Connect(m.Router)
 	m.startKeyspace()
+	m.Calls.Serve(checkedMethod, m.serveChecked)
 	remote.ServeCoordinator(&m.Calls, m.Router.Coordinates)
 	remote.ServeGateways(&m.Calls, m.Router.Providing(), m.Budgets)
 }

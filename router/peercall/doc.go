@@ -1,10 +1,15 @@
-// Package peercall declares the calls between nodes. A package declares each of its calls once, as a [Method], and gives it
-// a handler with [Table.Serve]:
-//
-//	var missed = peercall.Node.Declare(28, "Missed", peercall.AnyNode, (*peercall.Wire).Uint[uint64], (*peercall.Wire).Bool)
+// Package peercall declares the calls between nodes. A package declares each of its calls once, with [Target.Declare], and
+// gives it a handler with [Table.Serve]. example_test.go shows both, and the call.
 //
 // A request is the method's number and its fields. A response is a code, and then its fields or an error's text.
 // One function describes the fields of a message, both for encoding and for decoding; see [Wire].
+//
+// To add a method:
+//
+//   - Choose a number from 131 to 199. The binary panics at startup if the number is taken.
+//   - If only a leader can respond, declare [Leadership] and confirm the leadership in the handler. Add the call to
+//     internal/test/sim/named_proof_test.go, which makes it on a partitioned leader.
+//   - Pin the bytes with Pin of internal/test/peertest.
 //
 // # Compatibility
 //

@@ -15,7 +15,7 @@ import (
 )
 
 // Response codes. They are part of the protocol between versions, so they never change. Package relay reserves the codes
-// and methods from 200 to 209.
+// from 200 to 209.
 const (
 	codeOK    byte = 0
 	codeOther byte = 255

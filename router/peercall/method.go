@@ -58,9 +58,15 @@ type Info struct {
 // declared has the binary's methods by number. It changes only while packages are initialized.
 var declared [256]Info
 
-// reserved reports whether a number belongs to package relay, or belonged to a method of an earlier release.
-func reserved(number byte) bool {
-	return slices.Contains([]byte{5, 27, 60, 79}, number) || number >= 200 && number <= 209
+// retired are the numbers of methods that only earlier releases have.
+var retired = []byte{5, 27, 60, 79}
+
+// firstOfRelay is the first of the numbers that package relay serves itself.
+const firstOfRelay = 200
+
+func free(number byte) bool {
+	_, taken := Lookup(number)
+	return !taken && number < firstOfRelay && !slices.Contains(retired, number)
 }
 
 // Lookup returns the method with a number, if a package of this binary has declared one.
@@ -78,11 +84,8 @@ type Method[Request, Response any] struct {
 func (t Target) Declare[Request, Response any](
 	number byte, name string, basis Basis, request func(*Wire, *Request), response func(*Wire, *Response),
 ) *Method[Request, Response] {
-	if other, taken := Lookup(number); taken {
-		invariant.Violated("the peer calls %s and %s have the same number, %d", other.Name, name, number)
-	}
-	if reserved(number) {
-		invariant.Violated("the peer call %s has the reserved number %d", name, number)
+	if !free(number) {
+		invariant.Violated("the number %d of the peer call %s is taken or reserved; use a higher one below %d", number, name, firstOfRelay)
 	}
 	declared[number] = Info{Number: number, Name: name, Target: t, Basis: basis}
 	return &Method[Request, Response]{Info: declared[number], request: request, response: response}

@@ -9,9 +9,9 @@ import (
 )
 
 var (
-	double   = Node.Declare(250, "Double", AnyNode, (*Wire).Int[int], (*Wire).Int[int])
-	ofSystem = System.Declare(251, "OfSystem", Leadership, Nothing, Nothing)
-	ofShard  = Shard.Declare(252, "OfShard", Leadership, (*Wire).Uint[uint64], Nothing)
+	double   = Node.Declare(190, "Double", AnyNode, (*Wire).Int[int], (*Wire).Int[int])
+	ofSystem = System.Declare(191, "OfSystem", Leadership, Nothing, Nothing)
+	ofShard  = Shard.Declare(192, "OfShard", Leadership, (*Wire).Uint[uint64], Nothing)
 )
 
 // direct is a mesh to one table.
@@ -43,13 +43,13 @@ func TestStartingNodeRejectsCallsUntilItServesThem(t *testing.T) {
 }
 
 func TestMethodThatAReleaseLacks(t *testing.T) {
-	if got := string(new(Table).Handle(t.Context(), []byte{253})); got != "\xffmalformed message: method 253" {
+	if got := string(new(Table).Handle(t.Context(), []byte{193})); got != "\xffmalformed message: method 193" {
 		t.Errorf("the rejection is %q", got)
 	}
 	for response, want := range map[string]bool{
-		"\xffremote: malformed message: method 250": true,
-		"\xffmalformed message: method 250":         true,
-		"\xffmalformed message: method 25":          false,
+		"\xffremote: malformed message: method 190": true,
+		"\xffmalformed message: method 190":         true,
+		"\xffmalformed message: method 19":          false,
 		"\xffmalformed message":                     false,
 	} {
 		if _, err := double.Decode([]byte(response)); err == nil || errors.Is(err, errors.ErrUnsupported) != want {

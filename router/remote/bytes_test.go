@@ -49,6 +49,7 @@ func (s script) system() *systemLeader { return &systemLeader{s.client()} }
 
 // gives returns a check of a call's results.
 func gives(t *testing.T, want ...any) func(got ...any) {
+	t.Helper()
 	return func(got ...any) {
 		t.Helper()
 		if d := cmp.Diff(append(want, nil), got, protocmp.Transform()); d != "" {
