@@ -21,7 +21,7 @@ func (s *Service) stand(ctx context.Context, name string, r *Request) (*Grant, e
 			return nil, err
 		}
 	}
-	g := &Grant{EntryRef: c.EntryRef, Name: name, Holds: 1, Revision: c.header.GetRevision(), Request: r.ID}
+	g := newGrant(r, name, c.EntryRef, c.header.GetRevision())
 	if !r.SkipRenewal {
 		var err error
 		g.Life, _, _, err = s.renewEntry(ctx, standingOf(c.kv))
