@@ -26,6 +26,16 @@ import (
 // Nodes is the size of the cluster. With a factor of 3, one shard can lose its quorum while the others keep theirs.
 const Nodes = 6
 
+// launcher runs a node's own script, which is named by the value of --name.
+const launcher = `#!/bin/sh
+for arg; do
+  if [ "$previous" = --name ]; then . "$0-$arg"; fi
+  previous=$arg
+done
+echo "the arguments lack --name" >&2
+exit 2
+`
+
 // patience bounds an operation on a cluster without a fault.
 const patience = 2 * time.Minute
 
@@ -58,8 +68,7 @@ func Start(t *testing.T, binary string) *Cluster {
 	c.must(err)
 	t.Cleanup(func() { c.must(c.gear.Close()) })
 	c.must(os.Mkdir(c.path("backups"), 0o700))
-	// Each node has its own script, named by the value of --name.
-	c.must(os.WriteFile(c.path("launch"), []byte("#!/bin/sh\n. \"$0-$2\"\n"), 0o700))
+	c.must(os.WriteFile(c.path("launch"), []byte(launcher), 0o700))
 	c.issue("ca", "/CN=ca")
 	c.Cluster, err = faults.New(faults.Options{
 		Binary: c.path("launch"), Nodes: Nodes, Later: 1, Dir: c.dir, Network: c.gear.Network, Disks: c.gear.Disks,
