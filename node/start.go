@@ -147,8 +147,9 @@ func (e *env) runMember(ctx context.Context, l *local, m *member.Member) (*Node,
 	if err := service.serve(); err != nil {
 		return nil, err
 	}
-	e.logServing(l.clients, service.routed)
-	return &Node{env: e, local: l, peering: peers, service: service, verifier: verifier}, nil
+	n := &Node{env: e, local: l, peering: peers, service: service, verifier: verifier}
+	n.logServing()
+	return n, nil
 }
 
 // startJobs starts the periodic work of a node that has a quorum.
@@ -175,11 +176,11 @@ func (e *env) logStarting(id datadir.Identity) {
 }
 
 // logServing logs the addresses on which clients are served.
-func (e *env) logServing(clients *clientPorts, r routed) {
+func (n *Node) logServing() {
 	var at []string
-	for _, a := range clients.addrs {
+	for _, a := range n.Addrs() {
 		at = append(at, a.String())
 	}
-	e.log.Info("serving clients", slog.Any("addresses", at), slog.String("id", fmt.Sprintf("%x", r.cluster.MemberID())),
-		slog.String("cluster", fmt.Sprintf("%x", r.cluster.ClusterID())), slog.Int("shard_count", len(r.replicas.Serving())))
+	n.log.Info("serving clients", slog.Any("addresses", at), slog.String("id", fmt.Sprintf("%x", n.cluster.MemberID())),
+		slog.String("cluster", fmt.Sprintf("%x", n.cluster.ClusterID())), slog.Int("shard_count", len(n.replicas.Serving())))
 }
