@@ -21,7 +21,7 @@ func (c *Cluster) PassLimit(ctx context.Context) error {
 	for err == nil && b.Newest <= order.Limit {
 		count := int(min(order.Limit-b.Newest+1, maxStep))
 		err = c.caller().Again(ctx, func(ctx context.Context, l Leader) error {
-			b, err = l.Ask(ctx, count, raft.Leading{}, c.replica.Voted())
+			b, err = c.askOracle(ctx, l, count, raft.Leading{})
 			return err
 		})
 	}

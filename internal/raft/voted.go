@@ -1,6 +1,9 @@
 package raft
 
-import "context"
+import (
+	"context"
+	"slices"
+)
 
 // Voted accompanies a request to a leader. It states that the requester's replica had not voted in a term above Term
 // when the request began.
@@ -8,9 +11,17 @@ import "context"
 // The leader can skip Confirm's round trip if neither it nor the requester has voted in a later term than the leader's,
 // and the two are a majority of the voters. A later leader would have needed one of their votes, so none existed when
 // the request began.
+//
+// With more voters, the requester can name witnesses: replicas whose terms it reads after the request began, and before
+// it uses the response. Term then bounds all of them, and the same argument holds if together they are a majority.
 type Voted struct {
 	ReplicaID, Term uint64
+	// Witnesses lists other replicas, by ID, that have not voted in a term above Term either. Unused elements are 0.
+	Witnesses [MaxWitnesses]uint64
 }
+
+// MaxWitnesses bounds the witnesses of a request, and is enough for 33 voters.
+const MaxWitnesses = 16
 
 // Voted returns the newest term in which this replica can have voted. Raft stores a term before it sends a vote in it.
 func (r *Replica) Voted() Voted {
@@ -26,7 +37,7 @@ func (r *Replica) ConfirmFor(ctx context.Context, voted Voted) error {
 	return r.Confirm(ctx)
 }
 
-// confirmedBy reports whether this leader and the requester are a majority that has not voted in a later term.
+// confirmedBy reports whether this leader and the replicas in voted are a majority that has not voted in a later term.
 // One membership change may be in flight without this replica's knowledge. That is safe, because any majority after
 // that change overlaps this one.
 func (r *Replica) confirmedBy(voted Voted) bool {
@@ -35,9 +46,14 @@ func (r *Replica) confirmedBy(voted Voted) bool {
 		return false
 	}
 	_, voters := r.Voters()
-	_, here := voters[r.replicaID]
-	_, requester := voters[voted.ReplicaID]
-	const pair = 2
-	majority := here && requester && voted.ReplicaID != r.replicaID && pair > len(voters)/2
-	return majority && r.Voted().Term == term
+	if _, here := voters[r.replicaID]; !here {
+		return false
+	}
+	others := 0
+	for id := range voters {
+		if id != r.replicaID && (id == voted.ReplicaID || slices.Contains(voted.Witnesses[:], id)) {
+			others++
+		}
+	}
+	return others > 0 && 1+others > len(voters)/2 && r.Voted().Term == term
 }

@@ -86,3 +86,32 @@ func TestQuestionsProveNoLeaderOfFive(t *testing.T) {
 		}
 	})
 }
+
+func TestWitnessesCompleteAMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		defer c.close()
+		a, term := c.leader(0)
+		var others []uint64
+		for _, nd := range c.nodes {
+			if nd != a {
+				others = append(others, nd.id)
+			}
+		}
+		for name, tc := range map[string]struct {
+			voted Voted
+			want  bool
+		}{
+			"one witness":              {Voted{others[0], term, [MaxWitnesses]uint64{others[1]}}, true},
+			"the leader asks with two": {Voted{a.id, term, [MaxWitnesses]uint64{others[0], 0, others[1]}}, true},
+			"the leader asks with one": {Voted{a.id, term, [MaxWitnesses]uint64{others[0]}}, false},
+			"the same replica twice":   {Voted{others[0], term, [MaxWitnesses]uint64{others[0], a.id}}, false},
+			"a witness that is gone":   {Voted{others[0], term, [MaxWitnesses]uint64{9}}, false},
+			"a later term":             {Voted{others[0], term + 1, [MaxWitnesses]uint64{others[1], others[2]}}, false},
+		} {
+			if got := a.r.confirmedBy(tc.voted); got != tc.want {
+				t.Errorf("%s: proved %t", name, got)
+			}
+		}
+	})
+}

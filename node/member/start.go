@@ -36,6 +36,9 @@ func (m *Member) StartSystem() (err error) {
 		Zones: m.awaitZones, Factor: factor, Restored: m.c.Identity().Restore != nil, Plan: plan,
 		RestoredVersion: restoredVersion(m.c.Identity()), SharedVersion: m.sharedVersion, KeepLimit: m.c.Backups != nil,
 		Remote: func() system.Leader { return remote.SystemLeader(m.Network, m.Cluster) },
+		Witness: func(ctx context.Context, node uint64) (raft.Voted, error) {
+			return remote.Witness(ctx, m.Network, node)
+		},
 	})
 	if err != nil {
 		return err
@@ -105,6 +108,7 @@ func (m *Member) startData() error {
 	if err := m.Replicas.Start(); err != nil {
 		return err
 	}
+	remote.ServeWitness(&m.Calls, m.Cluster.Replica())
 	remote.ServeShards(&m.Calls, m.Replicas.Get)
 	m.Calls.Serve(appliedMethod, m.serveApplied)
 	m.Resharding, m.Reporter, m.Placing = m.Placement.StartDrivers()

@@ -59,7 +59,7 @@ type Info struct {
 var declared [256]Info
 
 // retired are the numbers of methods that only earlier releases have.
-var retired = []byte{5, 27, 60, 79}
+var retired = []byte{27, 60, 79}
 
 // firstOfRelay is the first of the numbers that package relay serves itself.
 const firstOfRelay = 200

@@ -59,7 +59,7 @@ func TestMethodThatAReleaseLacks(t *testing.T) {
 }
 
 func TestNumberCannotBeReused(t *testing.T) {
-	for name, number := range map[string]byte{"declared": double.Number, "retired": 5, "relay": 200} {
+	for name, number := range map[string]byte{"declared": double.Number, "retired": 27, "relay": 200} {
 		t.Run(name, func(t *testing.T) {
 			defer func() {
 				if recover() == nil {

@@ -198,6 +198,10 @@ func TestBytesOfTheSystemShard(t *testing.T) {
 	gives(t, block)(script{t, "\x06\x00", response}.system().Ask(ctx, 0, raft.Leading{}, raft.Voted{}))
 	gives(t, pinnedActivity)(script{t, "\x06\x00\x00\x00\x06\x07", pinnedActivityBytes}.system().Ask(ctx, 0, raft.Leading{}, voted))
 
+	gives(t, voted)(Witness(ctx, script{t, "\x05", "\x00\x06\x07"}, 1))
+	voted.Witnesses = [raft.MaxWitnesses]uint64{8, 0, 9}
+	gives(t, block)(script{t, "\x03\x03\x04\x05\x06\x07\x02\x08\x09", response}.system().Ask(ctx, 3, by, voted))
+
 	claims := []raft.Claim{{Leading: by, Since: raft.Since{Term: 6, Unnamed: 7}}}
 	gives(t, raft.Since{Term: 2, Unnamed: 3}, []bool{true})(script{t, "\x04\x01\x04\x05\x06\x07", "\x00\x02\x03\x01\x01"}.system().CheckClaims(ctx, claims))
 }

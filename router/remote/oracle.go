@@ -58,11 +58,18 @@ func leadingFields(w *peercall.Wire, l *raft.Leading) {
 	w.Uint(&l.Term)
 }
 
-// votedFields is the last field of a request. Release 1.3 appends a list of other voters, so a new field needs a new method.
+// votedFields describes the optional fields that end a request.
 func votedFields(w *peercall.Wire, v *raft.Voted) {
 	if w.Optional(*v != raft.Voted{}) {
 		w.Uint(&v.ReplicaID)
 		w.Uint(&v.Term)
+	}
+	witnesses := slices.DeleteFunc(slices.Clone(v.Witnesses[:]), func(id uint64) bool { return id == 0 })
+	if w.Optional(len(witnesses) > 0) {
+		w.List(&witnesses, (*peercall.Wire).Uint)
+	}
+	if w.Decoding() {
+		copy(v.Witnesses[:], witnesses)
 	}
 }
 
@@ -103,6 +110,22 @@ func (l *systemLeader) Ask(ctx context.Context, count int, by raft.Leading, vote
 		m = askConfinedMethod
 	}
 	return l.callIdempotent(ctx, m, oracleRequest{raft.Portion{Leading: by, Count: count}, voted})
+}
+
+// Every replica serves this method, from its log, which has a term before the replica votes in it.
+var witnessMethod = peercall.System.Declare(5, "Witness", peercall.AnyNode, peercall.Nothing, func(w *peercall.Wire, v *raft.Voted) {
+	w.Uint(&v.ReplicaID)
+	w.Uint(&v.Term)
+})
+
+// Witness returns the term of a node's replica of the system shard.
+func Witness(ctx context.Context, mesh peercall.Mesh, node uint64) (raft.Voted, error) {
+	return witnessMethod.Call(ctx, mesh, node, peercall.None{})
+}
+
+// ServeWitness serves Witness with this node's replica of the system shard.
+func ServeWitness(t *peercall.Table, replica *raft.Replica) {
+	t.Serve(witnessMethod, func(context.Context, peercall.None) (raft.Voted, error) { return replica.Voted(), nil })
 }
 
 // checkedClaims has the results of system.Leader.CheckClaims.

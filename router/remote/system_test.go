@@ -91,6 +91,7 @@ func TestSystemCallsTravel(t *testing.T) {
 		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{ReplicaID: 6, Term: 7}},
 		{0, raft.Leading{}, raft.Voted{}},
+		{3, raft.Leading{ShardID: 4, Term: 5}, raft.Voted{ReplicaID: 6, Term: 7, Witnesses: [raft.MaxWitnesses]uint64{2, 300}}},
 		{3, raft.Leading{ShardID: 4, Term: 5, Confined: true}, raft.Voted{}},
 	} {
 		b, err := l.Ask(t.Context(), asks.count, asks.by, asks.voted)
@@ -111,16 +112,6 @@ func TestUnnamedRequestForNumbers(t *testing.T) {
 	there := &oneLeader{}
 	_, d := systemAt(t, there)
 	if err := peercall.ErrorOf(d.server.Handle(t.Context(), []byte{askMethod.Number, 3})); err != nil || there.heard != "ask 3 by {0 0 false <nil>}, voted "+fmt.Sprint(raft.Voted{}) {
-		t.Errorf("asked %q, %v", there.heard, err)
-	}
-}
-
-// Release 1.3 can append the IDs of further voters. The oracle must not count them, and confirms its leadership instead.
-func TestFurtherVotersAreIgnored(t *testing.T) {
-	there := &oneLeader{}
-	_, d := systemAt(t, there)
-	err := peercall.ErrorOf(d.server.Handle(t.Context(), []byte{askMethod.Number, 3, 4, 5, 6, 7, 2, 8, 9}))
-	if err != nil || there.heard != "ask 3 by {4 5 false <nil>}, voted {6 7}" {
 		t.Errorf("asked %q, %v", there.heard, err)
 	}
 }

@@ -25,8 +25,24 @@ func (c *cluster) isolateSystem(inside func(node uint64) bool) {
 	})
 }
 
+func TestWitnessesSpareTheOracleItsConfirmation(t *testing.T) {
+	gateway(t, func(c *cluster, gate *process) {
+		gate.put(c.tb, "a/x", "1")
+		c.isolateSystem(func(node uint64) bool { return node == 5 })
+		if err := c.askOracle(gate); err != nil {
+			c.tb.Errorf("the oracle needed Raft messages: %v", err)
+		}
+	})
+}
+
 // The oracle and the node that asks have not heard of the election that has deposed it.
-func TestDeposedOracleAllocatesNothing(t *testing.T) {
+func TestWitnessExposesADeposedOracle(t *testing.T) {
+	t.Run("higher term", func(t *testing.T) { askDeposedOracle(t, false) })
+	t.Run("no response", func(t *testing.T) { askDeposedOracle(t, true) })
+}
+
+func askDeposedOracle(t *testing.T, refuseWitnesses bool) {
+	t.Helper()
 	gateway(t, func(c *cluster, gate *process) {
 		gate.put(c.tb, "a/x", "1")
 		c.isolateSystem(func(node uint64) bool { return node == 5 || node == 1 })
@@ -42,8 +58,27 @@ func TestDeposedOracleAllocatesNothing(t *testing.T) {
 		if !c.at(5).cluster.IsOracle() {
 			c.unshown("the old oracle has stepped down")
 		}
+		c.setInterfere(func(k call) interference { return interference{refuse: refuseWitnesses && k.name == "Witness"} })
 		if err := c.askOracle(gate); err == nil {
 			c.tb.Error("the deposed oracle has allocated a revision")
+		}
+	})
+}
+
+func TestSilentWitnessesAreSkipped(t *testing.T) {
+	gateway(t, func(c *cluster, gate *process) {
+		c.setInterfere(func(k call) interference {
+			if k.name == "Witness" {
+				return interference{before: time.Hour}
+			}
+			return interference{}
+		})
+		began := time.Now()
+		for range 20 {
+			gate.put(c.tb, "a/x", "1")
+		}
+		if took := time.Since(began); took > time.Second {
+			c.tb.Errorf("20 puts took %v", took)
 		}
 	})
 }
