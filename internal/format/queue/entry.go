@@ -55,6 +55,8 @@ type Entry struct {
 	Minimum *Minimum `json:"minimum,omitempty"`
 	// Auxiliary marks the lock-delay key or hold key of an entry.
 	Auxiliary bool `json:"guards,omitempty"`
+	// Standby says that the client expects a long wait, as a candidate for leadership does. It has no effect on locking.
+	Standby Flag `json:"standby,omitempty"`
 	// Reason is why the entry was released by force.
 	Reason string `json:"reason,omitempty"`
 	// Asked is when the entry was created, by the clock of the gateway node.
@@ -96,6 +98,15 @@ func (l *Label) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
+// Flag is a boolean that is only reported.
+type Flag bool
+
+// UnmarshalJSON reads anything but true as false, for the same reason as that of Minimum.
+func (f *Flag) UnmarshalJSON(text []byte) error {
+	*f = string(text) == "true"
+	return nil
+}
+
 // Call is an acquire call that uses a queue entry.
 type Call struct {
 	// ID is the request ID, which the client reuses when it retries.
@@ -134,6 +145,17 @@ func IsEntry(prefix string, kv *mvccpb.KeyValue) bool {
 		return false
 	}
 	return bytes.HasPrefix(kv.Value, []byte(ValuePrefix)) || string(name) == strconv.FormatInt(kv.Lease, 16)
+}
+
+// IsStandby reports whether a queue entry's wait is no fault, however long it lasts. That holds for an entry with
+// Entry.Standby, and for an election's candidate: an entry with a value that this package did not write. The entries of
+// concurrency.Mutex and of etcd's Lock call have an empty value.
+func IsStandby(kv *mvccpb.KeyValue) bool {
+	if !bytes.HasPrefix(kv.Value, []byte(ValuePrefix)) {
+		return len(kv.Value) > 0
+	}
+	// The search saves decoding most values.
+	return bytes.Contains(kv.Value, []byte(`"standby"`)) && bool(EntryOf(kv).Standby)
 }
 
 // kind decides which entries may hold a lock together: those of the same kind, unless it is

@@ -44,3 +44,19 @@ func TestMalformedNewFieldsKeepTheMode(t *testing.T) {
 		}
 	}
 }
+
+func TestIsStandby(t *testing.T) {
+	for value, want := range map[string]bool{
+		"":                                      false,
+		"host:12":                               true,
+		ValuePrefix + `{"asked":1}`:             false,
+		ValuePrefix + `{"standby":true}`:        true,
+		ValuePrefix + `{"standby":1}`:           false,
+		ValuePrefix + `{"name":"standby"}`:      false,
+		string((&Entry{Standby: true}).Value()): true,
+	} {
+		if got := IsStandby(&mvccpb.KeyValue{Value: []byte(value)}); got != want {
+			t.Errorf("IsStandby(%q) = %v, want %v", value, got, want)
+		}
+	}
+}
