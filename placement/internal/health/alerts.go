@@ -16,14 +16,12 @@ import (
 const (
 	quotaShare        = 0.8
 	slowFsyncShare    = 0.01
-	failedShare       = 0.05
 	stuckTransaction  = 30 * time.Second
 	certificateNotice = 14 * 24 * time.Hour
 	backupGrace       = 15 * time.Minute
 	restoreNotice     = 24 * time.Hour
 	manyLeaderChanges = 5
 	manyFailedBackups = 3
-	manyExpiries      = 3
 )
 
 // checkAlerts evaluates the alert rules that the probes of the replicas do not cover. A critical alert is a problem,
@@ -150,26 +148,6 @@ func (c *checking) checkBackups() {
 		return
 	}
 	c.problems.add(text, "check the log and the --backup-url of "+list(names), names...)
-}
-
-func (c *checking) checkLocks() {
-	var failed vitals.Series
-	for _, p := range c.Probes {
-		failed = failed.Add(p.Vitals.Series[vitals.Acquires]["failed"])
-	}
-	if all := c.sum(vitals.Acquires); failed.Increase > failedShare*all.Increase {
-		to := &c.warnings // one failover must not fail the check for five minutes
-		if failed.Earlier > failedShare*all.Earlier {
-			to = &c.problems
-		}
-		to.add(fmt.Sprintf("%.0f of %.0f acquire requests failed in the last 5 minutes", failed.Increase, all.Increase), "see the clients' errors and the nodes' logs")
-	}
-	if n := c.sum(vitals.Expiries).Increase; n >= manyExpiries {
-		c.warnings.add(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "run latchkey locks expired, and look for clients that crash or pause, or raise their TTLs")
-	}
-	if c.sum(vitals.Deadlocks).Increase > 0 {
-		c.warnings.add("clients deadlocked in the last 15 minutes", "make them acquire their locks in one order")
-	}
 }
 
 // sum returns a metric's sum over the nodes that responded.
