@@ -26,8 +26,24 @@ type checkJSON struct {
 }
 
 type findingJSON struct {
+	Text    string             `json:"text"`
+	Remedy  string             `json:"remedy"`
+	Console *consoleRemedyJSON `json:"console,omitempty"`
+}
+
+type consoleRemedyJSON struct {
 	Text   string `json:"text"`
-	Remedy string `json:"remedy"`
+	Page   string `json:"page,omitempty"`
+	Prefix string `json:"prefix,omitempty"`
+	Lock   string `json:"lock,omitempty"`
+}
+
+var consolePages = map[latchkeyv1.ConsoleRemedy_Page]string{
+	latchkeyv1.ConsoleRemedy_PAGE_LOCKS:    "locks",
+	latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES: "expiries",
+	latchkeyv1.ConsoleRemedy_PAGE_SHARDS:   "shards",
+	latchkeyv1.ConsoleRemedy_PAGE_LOAD:     "load",
+	latchkeyv1.ConsoleRemedy_PAGE_USAGE:    "usage",
 }
 
 type checkedMemberJSON struct {
@@ -90,6 +106,9 @@ func findingsOf(findings []*latchkeyv1.Finding) []findingJSON {
 	list := make([]findingJSON, len(findings))
 	for i, f := range findings {
 		list[i] = findingJSON{Text: f.GetText(), Remedy: f.GetRemedy()}
+		if c := f.GetConsole(); c != nil {
+			list[i].Console = &consoleRemedyJSON{Text: c.GetText(), Page: consolePages[c.GetPage()], Prefix: c.GetPrefix(), Lock: c.GetLock()}
+		}
 	}
 	return list
 }

@@ -565,6 +565,15 @@ components:
       properties:
         text: {type: string}
         remedy: {type: string}
+        console: {$ref: '#/components/schemas/ConsoleRemedy'}
+    ConsoleRemedy:
+      type: object
+      description: Replaces the remedy in the web console, and leads to one of its pages. Omitted if the remedy applies there too.
+      properties:
+        text: {type: string}
+        page: {type: string, enum: [locks, expiries, shards, load, usage], description: Omitted if no page helps.}
+        prefix: {type: string, description: Limits the locks or the expiries to the names that start with it.}
+        lock: {type: string, description: The name of the lock to open.}
     CheckedMember:
       type: object
       description: version and free_bytes are omitted if the member did not report them.

@@ -21,6 +21,64 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ConsoleRemedy_Page int32
+
+const (
+	ConsoleRemedy_PAGE_UNSPECIFIED ConsoleRemedy_Page = 0
+	ConsoleRemedy_PAGE_LOCKS       ConsoleRemedy_Page = 1
+	ConsoleRemedy_PAGE_EXPIRIES    ConsoleRemedy_Page = 2
+	ConsoleRemedy_PAGE_SHARDS      ConsoleRemedy_Page = 3
+	ConsoleRemedy_PAGE_LOAD        ConsoleRemedy_Page = 4
+	ConsoleRemedy_PAGE_USAGE       ConsoleRemedy_Page = 5
+)
+
+// Enum value maps for ConsoleRemedy_Page.
+var (
+	ConsoleRemedy_Page_name = map[int32]string{
+		0: "PAGE_UNSPECIFIED",
+		1: "PAGE_LOCKS",
+		2: "PAGE_EXPIRIES",
+		3: "PAGE_SHARDS",
+		4: "PAGE_LOAD",
+		5: "PAGE_USAGE",
+	}
+	ConsoleRemedy_Page_value = map[string]int32{
+		"PAGE_UNSPECIFIED": 0,
+		"PAGE_LOCKS":       1,
+		"PAGE_EXPIRIES":    2,
+		"PAGE_SHARDS":      3,
+		"PAGE_LOAD":        4,
+		"PAGE_USAGE":       5,
+	}
+)
+
+func (x ConsoleRemedy_Page) Enum() *ConsoleRemedy_Page {
+	p := new(ConsoleRemedy_Page)
+	*p = x
+	return p
+}
+
+func (x ConsoleRemedy_Page) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ConsoleRemedy_Page) Descriptor() protoreflect.EnumDescriptor {
+	return file_latchkey_v1_checks_proto_enumTypes[0].Descriptor()
+}
+
+func (ConsoleRemedy_Page) Type() protoreflect.EnumType {
+	return &file_latchkey_v1_checks_proto_enumTypes[0]
+}
+
+func (x ConsoleRemedy_Page) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ConsoleRemedy_Page.Descriptor instead.
+func (ConsoleRemedy_Page) EnumDescriptor() ([]byte, []int) {
+	return file_latchkey_v1_checks_proto_rawDescGZIP(), []int{4, 0}
+}
+
 type CheckClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// stop lists node names, hexadecimal member IDs and zones that are to be stopped together.
@@ -295,7 +353,9 @@ type Finding struct {
 	// shards are the affected shards, including the system shard.
 	Shards []uint64 `protobuf:"varint,3,rep,packed,name=shards,proto3" json:"shards,omitempty"`
 	// nodes are the nodes that cause the finding.
-	Nodes         []string `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []string `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// console replaces remedy in the web console. It is unset if remedy applies there too.
+	Console       *ConsoleRemedy `protobuf:"bytes,5,opt,name=console,proto3" json:"console,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -358,6 +418,86 @@ func (x *Finding) GetNodes() []string {
 	return nil
 }
 
+func (x *Finding) GetConsole() *ConsoleRemedy {
+	if x != nil {
+		return x.Console
+	}
+	return nil
+}
+
+// ConsoleRemedy is a remedy that leads to a page of the web console instead of a command.
+type ConsoleRemedy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// text is for people, and may change. The console shows the link after it.
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// page is the target of the link. Without it, there is no link.
+	Page ConsoleRemedy_Page `protobuf:"varint,2,opt,name=page,proto3,enum=latchkey.v1.ConsoleRemedy_Page" json:"page,omitempty"`
+	// prefix limits the locks or the expiries to the names that start with it.
+	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// lock is the name of the lock to open on the page of the locks.
+	Lock          string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsoleRemedy) Reset() {
+	*x = ConsoleRemedy{}
+	mi := &file_latchkey_v1_checks_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsoleRemedy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsoleRemedy) ProtoMessage() {}
+
+func (x *ConsoleRemedy) ProtoReflect() protoreflect.Message {
+	mi := &file_latchkey_v1_checks_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsoleRemedy.ProtoReflect.Descriptor instead.
+func (*ConsoleRemedy) Descriptor() ([]byte, []int) {
+	return file_latchkey_v1_checks_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ConsoleRemedy) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ConsoleRemedy) GetPage() ConsoleRemedy_Page {
+	if x != nil {
+		return x.Page
+	}
+	return ConsoleRemedy_PAGE_UNSPECIFIED
+}
+
+func (x *ConsoleRemedy) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ConsoleRemedy) GetLock() string {
+	if x != nil {
+		return x.Lock
+	}
+	return ""
+}
+
 var File_latchkey_v1_checks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_checks_proto_rawDesc = "" +
@@ -387,12 +527,27 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x12\"\n" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x03H\x00R\tfreeBytes\x88\x01\x01B\r\n" +
-	"\v_free_bytes\"c\n" +
+	"\v_free_bytes\"\x99\x01\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x02 \x01(\tR\x06remedy\x12\x16\n" +
 	"\x06shards\x18\x03 \x03(\x04R\x06shards\x12\x14\n" +
-	"\x05nodes\x18\x04 \x03(\tR\x05nodes2U\n" +
+	"\x05nodes\x18\x04 \x03(\tR\x05nodes\x124\n" +
+	"\aconsole\x18\x05 \x01(\v2\x1a.latchkey.v1.ConsoleRemedyR\aconsole\"\xf5\x01\n" +
+	"\rConsoleRemedy\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x123\n" +
+	"\x04page\x18\x02 \x01(\x0e2\x1f.latchkey.v1.ConsoleRemedy.PageR\x04page\x12\x16\n" +
+	"\x06prefix\x18\x03 \x01(\tR\x06prefix\x12\x12\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\"o\n" +
+	"\x04Page\x12\x14\n" +
+	"\x10PAGE_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"PAGE_LOCKS\x10\x01\x12\x11\n" +
+	"\rPAGE_EXPIRIES\x10\x02\x12\x0f\n" +
+	"\vPAGE_SHARDS\x10\x03\x12\r\n" +
+	"\tPAGE_LOAD\x10\x04\x12\x0e\n" +
+	"\n" +
+	"PAGE_USAGE\x10\x052U\n" +
 	"\x06Checks\x12K\n" +
 	"\fCheckCluster\x12 .latchkey.v1.CheckClusterRequest\x1a\x19.latchkey.v1.ClusterCheckB<Z:github.com/latchkey-db/latchkey/api/latchkey/v1;latchkeyv1b\x06proto3"
 
@@ -408,25 +563,30 @@ func file_latchkey_v1_checks_proto_rawDescGZIP() []byte {
 	return file_latchkey_v1_checks_proto_rawDescData
 }
 
-var file_latchkey_v1_checks_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_latchkey_v1_checks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_latchkey_v1_checks_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_latchkey_v1_checks_proto_goTypes = []any{
-	(*CheckClusterRequest)(nil), // 0: latchkey.v1.CheckClusterRequest
-	(*ClusterCheck)(nil),        // 1: latchkey.v1.ClusterCheck
-	(*CheckedMember)(nil),       // 2: latchkey.v1.CheckedMember
-	(*Finding)(nil),             // 3: latchkey.v1.Finding
+	(ConsoleRemedy_Page)(0),     // 0: latchkey.v1.ConsoleRemedy.Page
+	(*CheckClusterRequest)(nil), // 1: latchkey.v1.CheckClusterRequest
+	(*ClusterCheck)(nil),        // 2: latchkey.v1.ClusterCheck
+	(*CheckedMember)(nil),       // 3: latchkey.v1.CheckedMember
+	(*Finding)(nil),             // 4: latchkey.v1.Finding
+	(*ConsoleRemedy)(nil),       // 5: latchkey.v1.ConsoleRemedy
 }
 var file_latchkey_v1_checks_proto_depIdxs = []int32{
-	3, // 0: latchkey.v1.ClusterCheck.blockers:type_name -> latchkey.v1.Finding
-	3, // 1: latchkey.v1.ClusterCheck.problems:type_name -> latchkey.v1.Finding
-	3, // 2: latchkey.v1.ClusterCheck.warnings:type_name -> latchkey.v1.Finding
-	2, // 3: latchkey.v1.ClusterCheck.members:type_name -> latchkey.v1.CheckedMember
-	0, // 4: latchkey.v1.Checks.CheckCluster:input_type -> latchkey.v1.CheckClusterRequest
-	1, // 5: latchkey.v1.Checks.CheckCluster:output_type -> latchkey.v1.ClusterCheck
-	5, // [5:6] is the sub-list for method output_type
-	4, // [4:5] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 0: latchkey.v1.ClusterCheck.blockers:type_name -> latchkey.v1.Finding
+	4, // 1: latchkey.v1.ClusterCheck.problems:type_name -> latchkey.v1.Finding
+	4, // 2: latchkey.v1.ClusterCheck.warnings:type_name -> latchkey.v1.Finding
+	3, // 3: latchkey.v1.ClusterCheck.members:type_name -> latchkey.v1.CheckedMember
+	5, // 4: latchkey.v1.Finding.console:type_name -> latchkey.v1.ConsoleRemedy
+	0, // 5: latchkey.v1.ConsoleRemedy.page:type_name -> latchkey.v1.ConsoleRemedy.Page
+	1, // 6: latchkey.v1.Checks.CheckCluster:input_type -> latchkey.v1.CheckClusterRequest
+	2, // 7: latchkey.v1.Checks.CheckCluster:output_type -> latchkey.v1.ClusterCheck
+	7, // [7:8] is the sub-list for method output_type
+	6, // [6:7] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_checks_proto_init() }
@@ -441,13 +601,14 @@ func file_latchkey_v1_checks_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_latchkey_v1_checks_proto_rawDesc), len(file_latchkey_v1_checks_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      1,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_latchkey_v1_checks_proto_goTypes,
 		DependencyIndexes: file_latchkey_v1_checks_proto_depIdxs,
+		EnumInfos:         file_latchkey_v1_checks_proto_enumTypes,
 		MessageInfos:      file_latchkey_v1_checks_proto_msgTypes,
 	}.Build()
 	File_latchkey_v1_checks_proto = out.File

@@ -16,7 +16,12 @@ import (
 type findings []*latchkeyv1.Finding
 
 func (f *findings) add(text, remedy string, nodes ...string) {
-	*f = append(*f, &latchkeyv1.Finding{Text: text, Remedy: remedy, Nodes: nodes})
+	f.addLinked(text, remedy, nil, nodes...)
+}
+
+// addLinked adds a finding that has its own remedy in the console.
+func (f *findings) addLinked(text, remedy string, console *latchkeyv1.ConsoleRemedy, nodes ...string) {
+	*f = append(*f, &latchkeyv1.Finding{Text: text, Remedy: remedy, Console: console, Nodes: nodes})
 }
 
 func (f *findings) addShard(shard uint64, text, remedy string, nodes []string) {

@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
@@ -25,7 +26,9 @@ func (c *checking) checkLocks() {
 		to.add(fmt.Sprintf("%.0f of %.0f acquire requests failed in the last 5 minutes", failed.Increase, all.Increase), "see the clients' errors and the nodes' logs")
 	}
 	if n := c.sum(vitals.Expiries).Increase; n >= manyExpiries {
-		c.warnings.add(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "run latchkey locks expired, and look for clients that crash or pause, or raise their TTLs")
+		const remedy = "look for clients that crash or pause, or raise their TTLs"
+		c.warnings.addLinked(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "run latchkey locks expired, and "+remedy,
+			&latchkeyv1.ConsoleRemedy{Text: remedy, Page: latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES})
 	}
 	if c.sum(vitals.Deadlocks).Increase > 0 {
 		c.warnings.add("clients deadlocked in the last 15 minutes", "make them acquire their locks in one order")
