@@ -25,7 +25,7 @@ const (
 )
 
 // showsKeyNames reports whether a page of the client port that needs no login may show key names to its caller.
-// With authentication, the caller needs the root role. Only the check of such a caller waits for a leader.
+// With authentication, the caller must be allowed to read every key. Only the check of such a caller waits for a leader.
 func (s *Server) showsKeyNames(r *http.Request) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), keyNamesTimeout)
 	defer cancel()
@@ -43,7 +43,7 @@ func (s *Server) showsKeyNames(r *http.Request) bool {
 	if r.TLS != nil {
 		ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: credentials.TLSInfo{State: *r.TLS}})
 	}
-	return gate.Require(ctx, keyspace.NeedRoot) == nil
+	return gate.Require(ctx, keyspace.NeedReadAll) == nil
 }
 
 // serveClientMetrics serves /metrics on the client port. It omits the series with key names unless the caller may see them.

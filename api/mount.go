@@ -21,6 +21,11 @@ func (h host) RequireRoot(ctx context.Context) error {
 	return apierr.Status(h.gate.Require(ctx, keyspace.NeedRoot))
 }
 
+// RequireReadAll checks the caller against the newest users and roles.
+func (h host) RequireReadAll(ctx context.Context) error {
+	return apierr.Status(h.gate.Require(ctx, keyspace.NeedReadAll))
+}
+
 // WhileRoot returns a stream that sends only while the caller has the root role.
 func (h host) WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func()) {
 	return whileAllowed(h.gate, stream, (*auth.State).Admin)

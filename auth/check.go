@@ -1,6 +1,8 @@
 package auth
 
 import (
+	"errors"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/pkg/v3/adt"
 
@@ -34,6 +36,19 @@ func (s *State) Admin(id Identity) error {
 	}
 	if !u.has(Root) {
 		return ErrPermissionDenied
+	}
+	return nil
+}
+
+// ReadAll reports whether the sender may read every key. Like Admin, and unlike Read, it accepts an outdated JWT.
+func (s *State) ReadAll(id Identity) error {
+	err := s.Admin(id)
+	if !errors.Is(err, ErrPermissionDenied) {
+		return err
+	}
+	// No key is empty, so this range from the key "\x00" on has them all.
+	if !covers(s.grants[id.User].read, []byte{0}, []byte{0}) {
+		return ErrNotAllReadable
 	}
 	return nil
 }

@@ -47,6 +47,57 @@ func TestWhoMayWhat(t *testing.T) {
 	}
 }
 
+func TestReadAllNeedsEveryKey(t *testing.T) {
+	const first, open = "\x00", "\x00"
+	type changes = []*pb.InternalRaftRequest
+	for name, tc := range map[string]struct {
+		changes changes
+		want    error
+	}{
+		"read":               {changes{permit("r", read, first, open)}, nil},
+		"read and write":     {changes{permit("r", both, first, open)}, nil},
+		"adjacent ranges":    {changes{permit("r", read, first, "m"), permit("r", both, "m", open)}, nil},
+		"a key and the rest": {changes{permit("r", read, first, ""), permit("r", read, "\x00\x00", open)}, nil},
+		"overlapping roles":  {changes{permit("r", read, "c", open), roleAdd("q"), grantRole("u", "q"), permit("q", read, first, "x")}, nil},
+
+		"no permission":       {nil, ErrNotAllReadable},
+		"write":               {changes{permit("r", write, first, open)}, ErrNotAllReadable},
+		"the first key":       {changes{permit("r", read, first, "")}, ErrNotAllReadable},
+		"all but the first":   {changes{permit("r", read, "\x00\x00", open)}, ErrNotAllReadable},
+		"all but the last":    {changes{permit("r", read, first, "\xff\xff")}, ErrNotAllReadable},
+		"a gap of one key":    {changes{permit("r", read, first, "m"), permit("r", read, "m\x00", open)}, ErrNotAllReadable},
+		"a write-only part":   {changes{permit("r", read, first, "m"), permit("r", write, "m", open)}, ErrNotAllReadable},
+		"a revoked range":     {changes{permit("r", read, first, open), forbid("r", first, open)}, ErrNotAllReadable},
+		"another user's role": {changes{roleAdd("q"), grantRole("none", "q"), permit("q", read, first, open)}, ErrNotAllReadable},
+	} {
+		s := enabled(t, tc.changes...)
+		if err := s.ReadAll(s.who("u")); !errors.Is(err, tc.want) {
+			t.Errorf("%s: %v, want %v", name, err, tc.want)
+		}
+	}
+}
+
+func TestReadAllIdentifiesLikeAdmin(t *testing.T) {
+	s := enabled(t, permit("r", read, "\x00", "\x00"))
+	for name, tc := range map[string]struct {
+		id   Identity
+		want error
+	}{
+		"root":            {s.who(Root), nil},
+		"the server":      {Server, nil},
+		"an outdated JWT": {Identity{User: "u", Revision: s.Revision - 1, Known: true, Signed: true}, nil},
+		"a deleted user":  {s.who("gone"), ErrUserNotFound},
+		"nobody":          {Identity{}, ErrUserEmpty},
+	} {
+		if err := s.ReadAll(tc.id); !errors.Is(err, tc.want) {
+			t.Errorf("%s: %v, want %v", name, err, tc.want)
+		}
+	}
+	if err := after(t, s, disable()).ReadAll(Identity{}); err != nil {
+		t.Errorf("without auth: %v", err)
+	}
+}
+
 func opRange(key, end string) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end)}}}
 }

@@ -37,5 +37,8 @@ var (
 	ErrVerifyOnly = errors.New("auth: token signing attempted with verify-only key")
 )
 
+// ErrNotAllReadable rejects a call that needs read permission for every key. etcd has no such call.
+var ErrNotAllReadable = errors.New("auth: permission denied for some keys")
+
 // ErrOptions is returned for an invalid or unusable description of a token provider.
 var ErrOptions = errors.New("auth: invalid auth options")

@@ -48,7 +48,7 @@ func isAny(err error, targets []error) bool {
 
 // Denied reports whether a call has failed for its caller's login or permissions.
 func Denied(err error) bool {
-	return isAny(err, needsLogin) || errors.Is(err, auth.ErrPermissionDenied)
+	return isAny(err, needsLogin) || errors.Is(err, auth.ErrPermissionDenied) || errors.Is(err, auth.ErrNotAllReadable)
 }
 
 // Rejected reports whether a request on keys or leases was not applied, and would fail again if retried at once.

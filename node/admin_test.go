@@ -31,6 +31,8 @@ func (h *laggingHost) RequireRoot(context.Context) error {
 	return nil
 }
 
+func (h *laggingHost) RequireReadAll(ctx context.Context) error { return h.RequireRoot(ctx) }
+
 func (*laggingHost) WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func()) {
 	return stream, func() {}
 }

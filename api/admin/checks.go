@@ -17,7 +17,7 @@ type checks struct {
 
 // CheckCluster probes the members and evaluates their responses.
 func (c *checks) CheckCluster(ctx context.Context, r *latchkeyv1.CheckClusterRequest) (*latchkeyv1.ClusterCheck, error) {
-	if err := c.requireRoot(ctx); err != nil {
+	if err := c.requireReadAll(ctx); err != nil {
 		return nil, err
 	}
 	check, err := c.s.c.Check(ctx, func(state *system.State) ([]uint64, error) { return selectNodes(state, r.GetStop()) })

@@ -26,20 +26,21 @@ func (s *Service) whileQuorate(ctx context.Context) (_ context.Context, done fun
 	}
 }
 
-// inspect runs a read for root. The context of read ends early without a quorum, and read then returns the node's own view.
+// inspect runs a read for a caller who may read every key.
+// The context of read ends early without a quorum, and read then returns the node's own view.
 // It may have ended before read starts, so read must use it only for calls that need a quorum.
 func inspect[T any](ctx context.Context, p mounted, read func(context.Context) *T) (*T, error) {
 	ctx, done := p.s.whileQuorate(ctx)
 	defer done()
-	if err := p.host.RequireRoot(ctx); err != nil {
+	if err := p.host.RequireReadAll(ctx); err != nil {
 		return nil, err
 	}
 	return read(ctx), nil
 }
 
-// requireRoot is Host.RequireRoot, but does not wait long without a quorum.
-func (p mounted) requireRoot(ctx context.Context) error {
+// requireReadAll is Host.RequireReadAll, but does not wait long without a quorum.
+func (p mounted) requireReadAll(ctx context.Context) error {
 	ctx, done := p.s.whileQuorate(ctx)
 	defer done()
-	return p.host.RequireRoot(ctx)
+	return p.host.RequireReadAll(ctx)
 }

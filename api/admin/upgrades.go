@@ -31,7 +31,7 @@ type upgrades struct {
 
 // GetUpgrade returns the versions. Without a quorum it returns the node's own view, marked as stale.
 func (u *upgrades) GetUpgrade(ctx context.Context, _ *latchkeyv1.GetUpgradeRequest) (*latchkeyv1.UpgradeStatus, error) {
-	if err := u.requireRoot(ctx); err != nil {
+	if err := u.requireReadAll(ctx); err != nil {
 		return nil, err
 	}
 	// Members respond without a quorum, so they get their own time.

@@ -26,7 +26,7 @@ type usageServer struct {
 
 // GetUsage ranks prefixes and users.
 func (u *usageServer) GetUsage(ctx context.Context, r *latchkeyv1.GetUsageRequest) (*latchkeyv1.UsageReport, error) {
-	if err := u.requireRoot(ctx); err != nil {
+	if err := u.requireReadAll(ctx); err != nil {
 		return nil, err
 	}
 	switch {

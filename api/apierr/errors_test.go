@@ -79,6 +79,7 @@ func TestToStatus(t *testing.T) {
 		{auth.ErrFailed, codes.InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"},
 		{auth.ErrPermissionNotGiven, codes.InvalidArgument, "etcdserver: permission not given"},
 		{auth.ErrPermissionDenied, codes.PermissionDenied, "etcdserver: permission denied"},
+		{auth.ErrNotAllReadable, codes.PermissionDenied, "etcdserver: permission denied: the user needs read permission for all keys, or the root role"},
 		{auth.ErrRoleNotGranted, codes.FailedPrecondition, "etcdserver: role is not granted to the user"},
 		{auth.ErrPermissionNotGranted, codes.FailedPrecondition, "etcdserver: permission is not granted to the role"},
 		{auth.ErrNotEnabled, codes.FailedPrecondition, "etcdserver: authentication is not enabled"},

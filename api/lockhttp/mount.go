@@ -12,15 +12,15 @@ import (
 	"github.com/latchkey-db/latchkey/api/mount"
 )
 
-// Mount adds the routes of a mounted service. requireRoot authorizes the callers of its Local routes.
-func (h *Handler) Mount(routes []mount.Route, requireRoot func(context.Context) error) {
+// Mount adds the routes of a mounted service. requireReadAll authorizes the callers of its Local routes.
+func (h *Handler) Mount(routes []mount.Route, requireReadAll func(context.Context) error) {
 	for _, route := range routes {
 		h.Endpoints = append(h.Endpoints, Endpoint{
 			Method: route.Method, Path: Prefix + route.Path, Request: route.Request, Response: route.Response, code: mountedCode,
 			serve: func(w http.ResponseWriter, r *http.Request, _ string) (int, any, error) {
 				if route.Local {
 					caller, _ := metadata.FromOutgoingContext(r.Context())
-					if err := requireRoot(metadata.NewIncomingContext(r.Context(), caller)); err != nil {
+					if err := requireReadAll(metadata.NewIncomingContext(r.Context(), caller)); err != nil {
 						return 0, nil, err
 					}
 				}

@@ -23,6 +23,9 @@ type Service interface {
 type Host interface {
 	// RequireRoot returns a gRPC error if authentication is enabled and the caller lacks the root role.
 	RequireRoot(ctx context.Context) error
+	// RequireReadAll returns a gRPC error if authentication is enabled and the caller may not read every key.
+	// It suffices for a call that changes nothing and shows no secret.
+	RequireReadAll(ctx context.Context) error
 	// WhileRoot returns a stream that sends only while the caller has the root role. The handler must pass the stream's
 	// context to RequireRoot before it sends, and call done when it ends.
 	WhileRoot(stream grpc.ServerStream) (_ grpc.ServerStream, done func())
@@ -38,8 +41,8 @@ type Route struct {
 	Method, Path string
 	// Request and Response are zero values of the bodies' types. Request is nil if there is no body.
 	Request, Response any
-	// Local marks a route that bounds its own work and makes no gRPC call. The server requires
-	// the root role for it, and serves it outside the budgets of calls and responses.
+	// Local marks a route that bounds its own work and makes no gRPC call. It must change nothing and show no secret.
+	// The server calls Host.RequireReadAll for it, and serves it outside the budgets of calls and responses.
 	Local bool
 	// Serve handles a request. decode reads the body into a pointer to a Request. The context carries
 	// the caller's credentials as outgoing metadata.

@@ -148,7 +148,9 @@ func (sh *sharder) connected(s Streams, run func(context.Context) (*latchkeyv1.L
 func explainShardError(err error) error {
 	text := strings.TrimPrefix(withoutCode(err).Error(), "latchkey: ")
 	switch code := status.Code(err); {
-	case errors.Is(err, rpctypes.ErrGRPCUserEmpty), code == codes.PermissionDenied:
+	case errors.Is(err, rpctypes.ErrGRPCUserEmpty):
+		text += "; pass --user with a user that has the root role, or that may read all keys if the command changes nothing"
+	case errors.Is(err, rpctypes.ErrGRPCPermissionDenied):
 		text += "; pass --user with a user that has the root role"
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader):
 		text += "; the node has no quorum, and latchkey check names the missing members"

@@ -203,7 +203,7 @@ func TestRunningReshard(t *testing.T) {
 	}))
 }
 
-func TestShardCallsNeedRoot(t *testing.T) {
+func TestShardChangesNeedRoot(t *testing.T) {
 	t.Parallel()
 	a := shardAdmin{harness.Serve(t, patient, "--log-format=json", "--bcrypt-cost=4"), t}
 	must := func(_ any, err error) { t.Helper(); harness.Must(t, 0, err) }
@@ -217,13 +217,10 @@ func TestShardCallsNeedRoot(t *testing.T) {
 	login, err := a.C.Authenticate(a.Bound(), "app", "secret")
 	must(login, err)
 	for _, call := range [][2]string{
-		{shardsPath, ""},
 		{splitPath, `{"keys":["m"]}`},
 		{mergePath, `{"key":"m"}`},
-		{placementPath, ""},
 		{setPath, `{"paused":true}`},
 		{drainPath, `{"node":"n"}`},
-		{quotasPath, ""},
 		{setQuotaPath, `{"prefix":"a","max_keys":1}`},
 		{removeQuotaPath, `{"prefix":"a"}`},
 		{movePath, `{"shard":2,"from":"a","to":"b"}`},
@@ -232,7 +229,7 @@ func TestShardCallsNeedRoot(t *testing.T) {
 		a.want(403, "permission denied", call[0], call[1], "Authorization", login.Token)
 	}
 	a.run(1, "user name is empty; pass --user", "list")
-	a.run(1, "permission denied; .* root role", "list", "--user", "app:secret")
+	a.run(0, "SHARD", "list", "--user", "app:secret")
 	a.run(0, `"start":"m"`, "split", "m", "--json", "--user", "root:secret")
 	a.run(0, `Placement: +paused`, "placement", "pause", "--user", "root:secret")
 

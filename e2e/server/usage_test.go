@@ -52,7 +52,6 @@ func TestUsageNamesWhoFilledTheStore(t *testing.T) {
 	a.run(0, `VERSIONS\n"jobs/status/" (?s:.*)USER.*\n"app" .*\n\n$`, "usage", "jobs/", root)
 	a.run(0, `^Writes.*\n.*\n"locks/" .* 2\d\d\n\(others\)`, "usage", "--by-count", "--writes-only", "--limit=1", root)
 	a.run(0, `"users":{"rows":\[{"name":"app","name_base64":"YXBw","count":2\d\d,.*"warnings":\[\]`, "usage", "locks/", "--json", root)
-	a.run(1, "permission denied; .* root role", "usage", "--user=app:secret")
 	a.want(401, "user name is empty", "/api/v1/usage", "{}")
 }
 
