@@ -23,11 +23,15 @@ func (it *item) leasedChild(dir []byte) bool {
 // omitted keys are still included in the response's Count, and may count toward the request's Limit.
 func (v *View) OnlyLeasedChildren(dir []byte) { v.childrenOf = dir }
 
-// OnlyLeasedValues lets Range omit a value unless its key has a lease and the value begins with prefix.
+// OnlyLeasedValues lets Range omit a value unless its key has a lease and the value begins with prefix. A leased key
+// gets placeholderValue instead, because a queue tells an election's candidate from a waiter by its non-empty value.
 func (v *View) OnlyLeasedValues(prefix []byte) { v.valuePrefix = prefix }
 
 // uncheckedValue is the size in bytes up to which OnlyLeasedValues keeps any leased value: checking its prefix would cost more.
 const uncheckedValue = 1 << 10
+
+// placeholderValue stands for the omitted value of a leased key.
+const placeholderValue = "?"
 
 // omitValues implements OnlyLeasedValues: it replaces each item that has a long, unwanted value by a copy without the
 // value. It does not retain the values that it inspects.
@@ -36,6 +40,7 @@ func (r *reader) omitValues(ctx context.Context, items []*item) error {
 		if it.size <= inlineValue || it.lease != 0 && it.size <= uncheckedValue {
 			continue
 		}
+		var value []byte
 		if it.lease != 0 {
 			wanted, err := r.valueHasPrefix(it, r.valuePrefix)
 			if err := cmp.Or(err, ctx.Err()); err != nil {
@@ -44,10 +49,11 @@ func (r *reader) omitValues(ctx context.Context, items []*item) error {
 			if wanted {
 				continue
 			}
+			value = []byte(placeholderValue)
 		}
 		h := it.header
-		h.size = 0
-		items[i] = newItem(h, it.key(), nil)
+		h.size = int32(len(value))
+		items[i] = newItem(h, it.key(), value)
 	}
 	return nil
 }

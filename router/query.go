@@ -47,7 +47,7 @@ const (
 	// AllKeys omits nothing.
 	AllKeys Filter = iota
 	// Entries is for a range in key order. It may omit the values that do not begin with lockcmd.EntryMark or have no lease.
-	// With a limit it may return fewer keys, at least one.
+	// A placeholder keeps the value of a leased key from being empty. With a limit it may return fewer keys, at least one.
 	Entries
 	// Queue is for a prefix. It may omit the same values, and also keys that are not queue entries, but counts those.
 	// With a limit, the response has all entries if its count is within the limit.
