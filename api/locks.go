@@ -1,9 +1,7 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"time"
 
@@ -22,15 +20,11 @@ import (
 )
 
 const (
-	// defaultListed is the default page size of List.
-	defaultListed = 100
 	// remainingAtATime bounds the concurrent TTL lookups of one Get.
 	remainingAtATime = 16
 	// Get adds details to maxDetailed entries, and spends at most detailsTimeout on that.
 	maxDetailed    = 64
 	detailsTimeout = time.Second
-	// listedValueBytes is how much of a leader's value a list has.
-	listedValueBytes = 256
 )
 
 // locksService is the Locks and Expiries services.
@@ -148,7 +142,7 @@ func (s *locksService) acquired(
 	if late, ok := errors.AsType[*lock.NotGrantedError](err); ok {
 		resp := &latchkeyv1.AcquireResponse{
 			LockKey: late.Queue.Name, Position: int32(late.Position), Holders: s.entryMessages(late.Queue.Holders()), Revision: late.Queue.Revision,
-			HolderCount: int32(late.HolderCount), MinimumHold: late.Queue.Minimum != nil,
+			HolderCount: int32(late.HolderCount), MinimumHold: late.Queue.Minimum != nil, FormerHolder: s.formerMessage(late.Queue.Former),
 		}
 		resp.DelayedMs, resp.DelayedToken, err = s.delay(ctx, &late.Queue)
 		return resp, err
@@ -225,7 +219,7 @@ func (s *locksService) Get(ctx context.Context, r *latchkeyv1.GetRequest) (*latc
 		}
 		l := &latchkeyv1.Lock{
 			LockKey: q.Name, Revision: q.Revision, Holders: s.entryMessages(q.Holders()), Waiters: s.entryMessages(q.Waiters()),
-			MinimumHold: q.Minimum != nil,
+			MinimumHold: q.Minimum != nil, FormerHolder: s.formerMessage(q.Former),
 		}
 		if l.DelayedMs, l.DelayedToken, err = s.delay(ctx, q); err != nil {
 			return nil, err
@@ -260,49 +254,6 @@ func (s *locksService) addDetails(ctx context.Context, q *lock.Queue, l *latchke
 			l.Holders[i] = entry
 		} else {
 			l.Waiters[i-len(l.Holders)] = entry
-		}
-	}
-}
-
-// List returns a page of locks.
-func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
-	return s.runLockCall(ctx, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
-		// The cursor is base64, because it may be a lock name that is not valid UTF-8.
-		cursor, err := base64.RawURLEncoding.DecodeString(r.GetCursor())
-		if err != nil {
-			return nil, &lock.FieldError{Field: "cursor", Reason: "must come from a previous page"}
-		}
-		page, err := s.locks.List(ctx, &lock.ListRequest{
-			Prefix: r.GetPrefix(), Limit: cmp.Or(int(r.GetLimit()), defaultListed), Cursor: string(cursor), ByWaiters: r.GetByWaiters(),
-			Holder: r.GetHolder(),
-		})
-		if err != nil {
-			return nil, err
-		}
-		resp := &latchkeyv1.ListResponse{Cursor: base64.RawURLEncoding.EncodeToString([]byte(page.Cursor)), Revision: page.Revision}
-		for _, l := range page.Locks {
-			summary := &latchkeyv1.LockSummary{
-				LockKey: utf8Text(l.Name), Holders: s.entryMessages(l.Holders.Listed), HolderCount: int32(l.Holders.Count), Waiters: int32(l.Waiters),
-			}
-			if p := cmp.Or(l.Delayed, l.Minimum); p != nil {
-				summary.DelayedToken, summary.MinimumHold = p.Token, l.Minimum != nil
-			}
-			resp.Locks = append(resp.Locks, summary)
-		}
-		if r.GetValues() {
-			s.addValues(ctx, page, resp)
-		}
-		return resp, nil
-	})
-}
-
-// addValues adds the leaders' values to resp, which describes page. A leader is its lock's only holder.
-func (s *locksService) addValues(ctx context.Context, page *lock.Page, resp *latchkeyv1.ListResponse) {
-	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
-	defer cancel()
-	for i, l := range page.Locks {
-		if l.Holders.Count == 1 && ctx.Err() == nil {
-			resp.Locks[i].Holders[0].Value = utf8Text(s.locks.Value(ctx, &l.Holders.Listed[0], page.Revision, listedValueBytes))
 		}
 	}
 }

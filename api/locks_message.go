@@ -49,7 +49,7 @@ func lockRequestOf(r *latchkeyv1.AcquireRequest) (*lock.Request, error) {
 		TTL: millis(r.GetLeaseTimeMs()), Wait: millis(r.GetBlockTimeMs()), Delay: millis(r.GetLockDelayMs()),
 		Permits: int(r.GetPermits()), Of: int(r.GetOf()), Metadata: r.GetMetadata(), KeepPosition: r.GetKeepPosition(),
 		SkipRenewal: r.GetSkipRenewal(), Minimum: millis(r.GetHoldAtLeastMs()), DeferMinimum: r.GetDeferMinimum(),
-		SoleLock: r.GetSoleLock(), Candidate: r.GetCandidateValue(),
+		SoleLock: r.GetSoleLock(), Candidate: r.GetCandidateValue(), Standby: r.GetStandby(),
 	}
 	var ok bool
 	req.Mode, ok = modeNames[r.GetMode()]
@@ -94,21 +94,41 @@ func (s *locksService) entryMessage(p *lock.EntryRef, e *lock.Entry) *latchkeyv1
 		ClientId: e.Client, HolderName: string(e.HolderName), FencingToken: p.Token, SessionId: p.Lease, Mode: modes[e.Mode],
 		Permits: int32(e.Permits), Of: int32(e.Of), Holds: int32(len(e.Calls)),
 		SinceEpochMs: int64(e.Asked), Metadata: e.Metadata, Key: []byte(p.Key),
-		WaitedMs: s.locks.Age(e.Asked).Milliseconds(),
+		WaitedMs: s.locks.Age(e.Asked).Milliseconds(), Standby: bool(e.Standby),
 	}
+}
+
+// formerMessage converts the former holder of a lock, which may be nil.
+func (s *locksService) formerMessage(e *lock.Standing) *latchkeyv1.Place {
+	if e == nil {
+		return nil
+	}
+	return s.entryMessage(&e.EntryRef, &e.Entry)
 }
 
 // detailedMessage returns a queue entry with its details. Its times count until at.
 func (s *locksService) detailedMessage(ctx context.Context, q *lock.Queue, e *lock.Standing, at time.Time) *latchkeyv1.Place {
 	m, details := s.entryMessage(&e.EntryRef, &e.Entry), s.locks.Details(ctx, q, e, s.timeline)
 	m.Value = utf8Text(details.Value)
-	if !details.Requested.IsZero() {
-		m.WaitedMs = max(0, at.Sub(details.Requested).Milliseconds())
-	}
-	if !details.Granted.IsZero() {
-		m.HeldMs = new(max(0, at.Sub(details.Granted).Milliseconds()))
-	}
+	setTimes(m, details.Times, at)
 	return m
+}
+
+// setTimes adds the times that an entry has waited and held its lock, until at.
+func setTimes(m *latchkeyv1.Place, t lock.Times, at time.Time) {
+	m.WaitedMs, m.WaitedAtLeastMs = millisBetween(t.Requested, at), millisBetween(t.RequestedBy, at)
+	m.HeldAtLeastMs = millisBetween(t.GrantedBy, at)
+	if !t.Granted.IsZero() {
+		m.HeldMs = new(millisBetween(t.Granted, at))
+	}
+}
+
+// millisBetween returns the time from start to end, or 0 if start is zero or later.
+func millisBetween(start, end time.Time) int64 {
+	if start.IsZero() {
+		return 0
+	}
+	return max(0, end.Sub(start).Milliseconds())
 }
 
 func (s *locksService) deadlock(d *lock.DeadlockError) *latchkeyv1.Deadlock {

@@ -80,7 +80,7 @@ func (e *Standing) grantCommand(lease int64) *lockcmd.Command {
 	c := e.putCommand()
 	c.Grants, c.Revokes = e.leases(), replaced
 	if e.DelayKey != nil {
-		value := Entry{Mode: Exclusive, Auxiliary: true}
+		value := Entry{Mode: Exclusive, Auxiliary: true, Owner: e.AsOwner()}
 		c.Ops = append(c.Ops, &lockcmd.Op{Key: []byte(e.DelayKey.Key), Value: value.Value(), Lease: e.DelayKey.Lease})
 	}
 	if e.reserves() {

@@ -187,7 +187,7 @@ func TestListPagesByWaiters(t *testing.T) {
 		for _, name := range names {
 			want = append(want, fmt.Sprint(name, " 1+", len(queues[name])-1))
 		}
-		if got := e.listAll(ListRequest{Limit: 3, ByWaiters: true}); !slices.Equal(got, want) {
+		if got := e.listAll(ListRequest{Limit: 3, Order: ByWaiters}); !slices.Equal(got, want) {
 			e.t.Errorf("got %q, want %q", got, want)
 		}
 	})

@@ -1,6 +1,7 @@
 package lock
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -12,12 +13,14 @@ import (
 type dates struct {
 	revs  []int64
 	times []time.Time
+	// Revisions up to missed have an unknown age, as after a restart.
+	missed int64
 }
 
 func (d *dates) Age(rev int64, now time.Time) (time.Duration, bool) {
 	for i, noted := range d.revs {
 		if rev <= noted {
-			return now.Sub(d.times[i]), true
+			return now.Sub(d.times[i]), rev > d.missed
 		}
 	}
 	return 0, true
@@ -63,16 +66,18 @@ func TestDetailsTellTheWaitFromTheTimeHeld(t *testing.T) {
 			t.Errorf("the search by holder name: %+v, %v", page, err)
 		}
 
-		// A compaction before the grant changes nothing. After one beyond it, only the request is known.
+		// A compaction before the grant changes nothing. After one beyond it, the grant has only a bound.
 		compacted := func(second int) Details {
 			_, err := e.router.Compact(e.ctx(), &pb.CompactionRequest{Revision: timeline.revs[second], Physical: true})
 			check(t, err)
 			return e.details(0, &timeline)
 		}
 		e.wantAge("the grant after a compaction", compacted(30).Granted, 20*time.Second)
-		if d := compacted(50); !d.Granted.IsZero() || d.Requested.IsZero() {
+		d = compacted(50)
+		if !d.Granted.IsZero() || d.Requested.IsZero() {
 			t.Errorf("without the history of the grant: %+v", d)
 		}
+		e.wantAge("the latest possible grant", d.GrantedBy, 10*time.Second)
 	})
 }
 
@@ -91,6 +96,47 @@ func TestDetailsOfALeader(t *testing.T) {
 		}
 		e.wantAge("the campaign", d.Requested, 10*time.Second)
 		e.wantAge("the election", d.Granted, 10*time.Second)
+	})
+}
+
+func TestTimesAreBoundedAfterARestart(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.grant(1, 2)
+		e.lock("l", 1)
+		e.lock("l", 2)
+		var timeline dates
+		timeline.pass(e, 10)
+		timeline.missed = timeline.revs[0]
+		holder, waiter := e.details(0, &timeline), e.details(1, &timeline)
+		if !holder.Granted.IsZero() || !waiter.Requested.IsZero() || !waiter.GrantedBy.IsZero() {
+			t.Errorf("got %+v and %+v", holder, waiter)
+		}
+		e.wantAge("the latest possible grant", holder.GrantedBy, 10*time.Second)
+		e.wantAge("the latest possible request", waiter.RequestedBy, 10*time.Second)
+	})
+}
+
+func TestTimesReadOnlyIfTheyMust(t *testing.T) {
+	run(t, whole, func(e *env) {
+		e.take(&Request{Name: "l", TTL: time.Hour})
+		var timeline dates
+		times := func(ctx context.Context) (Times, int64) {
+			q := e.queue()
+			e.peeks.Store(0)
+			return e.Times(ctx, q.Name, q.Revision, &q.Entries[0], &timeline), e.peeks.Load()
+		}
+		if got, reads := times(e.ctx()); got.Granted.IsZero() || reads != 0 {
+			t.Errorf("a new holder: %+v after %d reads", got, reads)
+		}
+		timeline.pass(e, 10)
+		if got, reads := times(e.ctx()); got.Granted.IsZero() || reads != 1 {
+			t.Errorf("a holder that did not wait: %+v after %d reads", got, reads)
+		}
+		ended, cancel := context.WithCancel(e.ctx())
+		cancel()
+		if got, reads := times(ended); !got.Granted.IsZero() || got.Requested.IsZero() || reads != 0 {
+			t.Errorf("without time: %+v after %d reads", got, reads)
+		}
 	})
 }
 

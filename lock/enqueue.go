@@ -268,6 +268,7 @@ func (t *ticket) create() (*Standing, *lockcmd.Command, error) {
 	e := &Standing{Key: t.key, Lease: r.Session, Entry: *r.kind()}
 	e.Client, e.HolderName, e.Metadata, e.Asked = r.Client, queue.Label(r.HolderName), r.Metadata, epoch(t.s.now())
 	e.Own, e.TTL, e.Delay = r.Session == 0, t.ttl, seconds(r.Delay)
+	e.Standby = queue.Flag(r.Standby)
 	e.Calls = withAttempt(nil, t.request, t.id)
 	var c *lockcmd.Command
 	switch {

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// holderFilter selects the queues that have a holder whose client ID, name or metadata contains a text.
+// holderFilter selects the queues that have a holder or former holder whose client ID, name or metadata contains a text.
 type holderFilter struct {
 	text string
 	// plain is the longest part of text that a JSON string has either literally or with a \u escape.
@@ -36,7 +36,11 @@ func (f *holderFilter) matches(kvs []*mvccpb.KeyValue) bool {
 	mayContain := func(kv *mvccpb.KeyValue) bool {
 		return bytes.Contains(kv.Value, f.plain) || bytes.Contains(kv.Value, []byte(`\u`))
 	}
-	return slices.ContainsFunc(kvs, mayContain) && slices.ContainsFunc(standings(kvs).Holders(), f.matchesHolder)
+	if !slices.ContainsFunc(kvs, mayContain) {
+		return false
+	}
+	q := standings(kvs)
+	return slices.ContainsFunc(q.Holders(), f.matchesHolder) || q.Former != nil && f.matchesHolder(*q.Former)
 }
 
 func (f *holderFilter) matchesHolder(holder Standing) bool {

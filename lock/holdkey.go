@@ -64,8 +64,13 @@ func (e *Standing) reserve(c *lockcmd.Command) {
 
 // reservation puts the hold key on the entry's lease.
 func (e *Standing) reservation() *lockcmd.Op {
-	value := Entry{Mode: e.Mode, Permits: e.Permits, Of: e.Of, Auxiliary: true}
-	return &lockcmd.Op{Key: []byte(e.Minimum.Key), Value: value.Value(), Lease: e.Lease}
+	return &lockcmd.Op{Key: []byte(e.Minimum.Key), Value: e.holdValue(nil), Lease: e.Lease}
+}
+
+// holdValue returns the value of the hold key. Only a started key needs an owner, because a reserved one ends with its entry.
+func (e *Standing) holdValue(owner *queue.Owner) []byte {
+	value := Entry{Mode: e.Mode, Permits: e.Permits, Of: e.Of, Auxiliary: true, Owner: owner}
+	return value.Value()
 }
 
 // lift deletes hold keys of a closed session.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -38,16 +39,37 @@ type Queue struct {
 	Delayed *EntryRef
 	// Minimum is the oldest hold key that keeps the lock, or a share of it, after its holder has ended. It may be nil.
 	Minimum *EntryRef
+	// Former describes the holder that has left Delayed or Minimum behind. It has no lease, and may be nil.
+	Former *Standing
 }
 
 // noteLeftover records a lock-delay key or hold key whose entry is gone. Callers pass them in queue order.
 func (q *Queue) noteLeftover(e *Standing) {
 	switch hold := isHoldKey(e.Key); {
 	case q.Minimum != nil:
+		return
 	case hold && (e.Holds || q.Delayed != nil && q.Delayed.Token == e.Token):
 		q.Minimum = new(e.EntryRef)
 	case !hold && e.Holds && q.Delayed == nil:
 		q.Delayed = new(e.EntryRef)
+	default:
+		return
+	}
+	q.Former = cmp.Or(e.formerHolder(), q.Former)
+}
+
+// formerHolder returns the entry that a lock-delay key or hold key describes, or nil.
+func (e *Standing) formerHolder() *Standing {
+	if e.Owner == nil {
+		return nil
+	}
+	key, isHold := entryOfHoldKey(e.Key)
+	if !isHold {
+		key = e.Key[:max(0, strings.LastIndexByte(e.Key, '-'))]
+	}
+	return &Standing{
+		Key: key, Token: e.Token, Mode: e.Mode, Permits: e.Permits, Of: e.Of,
+		Client: e.Owner.Client, HolderName: e.Owner.HolderName, Asked: e.Owner.Asked, Metadata: e.Owner.Metadata,
 	}
 }
 

@@ -39,9 +39,9 @@ func TestListByHolder(t *testing.T) {
 			r.TTL, r.Wait = time.Hour, time.Hour
 			e.acquire(&r)
 		}
-		for byWaiters, want := range map[bool][]string{false: {"b 1+0", "c 2+1", "c/d 1+0"}, true: {"c 2+1", "b 1+0", "c/d 1+0"}} {
+		for order, want := range map[Order][]string{ByName: {"b 1+0", "c 2+1", "c/d 1+0"}, ByWaiters: {"c 2+1", "b 1+0", "c/d 1+0"}} {
 			var got []string
-			for r := (ListRequest{Holder: "web-", Limit: 2, ByWaiters: byWaiters}); ; {
+			for r := (ListRequest{Holder: "web-", Limit: 2, Order: order}); ; {
 				page, err := e.List(e.ctx(), &r)
 				check(t, err)
 				got = append(got, page.names()...)
@@ -50,7 +50,7 @@ func TestListByHolder(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got, want) {
-				t.Errorf("by waiters %t: %q, want %q", byWaiters, got, want)
+				t.Errorf("order %d: %q, want %q", order, got, want)
 			}
 		}
 	})
@@ -75,7 +75,7 @@ func TestList(t *testing.T) {
 			want []string
 		}{
 			{ListRequest{}, []string{"a 1+1", "l 1+2", "m 1+0", "m/x 1+0", "z 1+0"}},
-			{ListRequest{ByWaiters: true}, []string{"l 1+2", "a 1+1", "m 1+0", "m/x 1+0", "z 1+0"}},
+			{ListRequest{Order: ByWaiters}, []string{"l 1+2", "a 1+1", "m 1+0", "m/x 1+0", "z 1+0"}},
 			{ListRequest{Prefix: "m"}, []string{"m 1+0", "m/x 1+0"}},
 		} {
 			page, err := e.List(e.ctx(), &tc.r)
@@ -100,7 +100,7 @@ func TestList(t *testing.T) {
 				t.Errorf("%+v in pages: %q, want %q", tc.r, all, tc.want)
 			}
 		}
-		for _, r := range []*ListRequest{{Limit: -1}, {Limit: MaxListed + 1}, {ByWaiters: true, Cursor: "x"}, {ByWaiters: true, Cursor: "4"}} {
+		for _, r := range []*ListRequest{{Limit: -1}, {Limit: MaxListed + 1}, {Order: ByWaiters, Cursor: "x"}, {Order: ByWaiters, Cursor: "4"}} {
 			var wrong *FieldError
 			if _, err := e.List(e.ctx(), r); !errors.As(err, &wrong) {
 				t.Errorf("%+v: %v", r, err)

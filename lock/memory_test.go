@@ -149,7 +149,7 @@ func TestListReadsLargeEntriesInSmallChunks(t *testing.T) {
 		}
 		reads := &measuredEntries{Keyspace: e.store}
 		e.store = reads
-		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", ByWaiters: true, Limit: 1})
+		page, err := e.List(e.ctx(), &ListRequest{Prefix: "n", Holder: "m", Order: ByWaiters, Limit: 1})
 		check(e.t, err)
 		if len(page.Locks) != 1 || reads.largest > 3<<19 {
 			e.t.Errorf("%d locks on the page, after a read of %d bytes", len(page.Locks), reads.largest)

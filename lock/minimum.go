@@ -103,7 +103,7 @@ func (t *ticket) moveHoldKey(ctx context.Context) (*countdown, error) {
 		Compare: append([]*pb.Compare{modified(key, e.mod)}, created(hold, e.Token)...),
 		Success: []*pb.RequestOp{
 			putOp(&pb.PutRequest{Key: key, Value: e.Value(), Lease: e.Lease}),
-			putOp(&pb.PutRequest{Key: hold, Value: e.reservation().GetValue(), Lease: c.lease}),
+			putOp(&pb.PutRequest{Key: hold, Value: e.holdValue(e.AsOwner()), Lease: c.lease}),
 		},
 	}, router.BeyondQuota)
 	switch {

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 
@@ -11,14 +12,33 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/queue"
 )
 
-// rank is a lock's position in a list. waiters is 0 unless the list is by waiters.
+// Order is the order of a list.
+type Order int
+
+// The orders of a list. Locks that are equal in an order follow each other by name.
+const (
+	ByName Order = iota
+	// ByWaiters lists the locks with the most waiters first.
+	ByWaiters
+	// ByWait lists the locks with the longest wait first. The wait of a standby does not count.
+	ByWait
+)
+
+// rank is a lock's position in a list.
 type rank struct {
-	waiters int
-	name    string
+	// score is the number of waiters in a list ByWaiters, and the waitScore in a list ByWait. Otherwise it is 0.
+	score int64
+	name  string
 }
 
+// anyScore is above the score of every lock.
+const anyScore = math.MaxInt64
+
+// waitScore returns the score of a lock whose oldest waiter has a token. A lock without a waiter has 0.
+func waitScore(token int64) int64 { return anyScore - token }
+
 func (a rank) compare(b rank) int {
-	return cmp.Or(cmp.Compare(b.waiters, a.waiters), strings.Compare(a.name, b.name))
+	return cmp.Or(cmp.Compare(b.score, a.score), strings.Compare(a.name, b.name))
 }
 
 // rankedQueue is a lock with its entries, in queue order.
@@ -28,15 +48,17 @@ type rankedQueue struct {
 	kvs []*mvccpb.KeyValue
 }
 
-// ranking selects the first locks, by waiters or by name, from a scan in key order. Its memory depends on keep,
+// ranking selects the first locks in an order from a scan in key order. Its memory depends on keep,
 // not on the number of locks.
 type ranking struct {
 	// keep is the number of locks to select.
-	keep      int
-	byWaiters bool
-	// holder, fewest and most filter the locks. holder may be nil. fewest and most bound rank.waiters.
-	holder       *holderFilter
-	fewest, most int
+	keep  int
+	order Order
+	// horizon, unless 0, is the highest token of a waiter that counts in a list ByWait. See cursor.horizon.
+	horizon int64
+	// holder, lowest and highest filter the locks. holder may be nil. lowest and highest bound rank.score.
+	holder          *holderFilter
+	lowest, highest int64
 	// open has the queues that can get more entries, and pending their entries. Only the keys of nested names lie between a
 	// queue's keys. Invariant: each directory is a prefix of the next.
 	open    []openQueue
@@ -74,7 +96,7 @@ func (r *ranking) add(dir string, kv *mvccpb.KeyValue) {
 
 // found returns how many of the locks so far are certain to pass the filters.
 func (r *ranking) found() int {
-	if r.byWaiters || r.holder != nil {
+	if r.order != ByName || r.holder != nil {
 		return len(r.best)
 	}
 	return len(r.best) + len(r.open)
@@ -98,19 +120,16 @@ func (r *ranking) dropOpen() {
 	r.open, r.pending = nil, nil
 }
 
-// offer ranks a complete queue, whose entries are in queue order. Decoding is slow, so it first tries to exclude the queue by its length.
+// offer ranks a complete queue, whose entries are in queue order. Decoding is slow, so it first tries to exclude the queue without that.
 func (r *ranking) offer(dir string, kvs []*mvccpb.KeyValue) {
-	q := rankedQueue{name: dir[:len(dir)-1]}
-	if r.byWaiters {
-		q.waiters = len(kvs) - 1 // an upper bound
-	}
+	q := rankedQueue{name: dir[:len(dir)-1], score: r.maxScore(kvs)}
 	if r.excludes(q.rank) || r.holder != nil && !r.holder.matches(kvs) {
 		return
 	}
-	if q.waiters > 0 {
-		q.waiters = countWaiters(kvs)
+	if q.score > 0 {
+		q.score = r.score(kvs)
 	}
-	if r.excludes(q.rank) || q.waiters > r.most {
+	if r.excludes(q.rank) || q.score > r.highest {
 		return
 	}
 	for _, kv := range kvs {
@@ -125,22 +144,40 @@ func (r *ranking) offer(dir string, kvs []*mvccpb.KeyValue) {
 
 // excludes reports whether a rank is too low to be selected.
 func (r *ranking) excludes(q rank) bool {
-	return q.waiters < r.fewest || r.full && q.compare(r.best[r.keep-1].rank) > 0
+	return q.score < r.lowest || r.full && q.compare(r.best[r.keep-1].rank) > 0
 }
 
-// countWaiters returns the number of waiters of the queue that consists of kvs, which are in queue order.
-func countWaiters(kvs []*mvccpb.KeyValue) (n int) {
+// maxScore returns an upper bound of a queue's score, without decoding its entries.
+func (r *ranking) maxScore(kvs []*mvccpb.KeyValue) int64 {
+	switch {
+	case r.order == ByWaiters:
+		return int64(len(kvs) - 1)
+	case r.order == ByWait && len(kvs) > 1:
+		return waitScore(kvs[1].CreateRevision)
+	default:
+		return 0
+	}
+}
+
+// score returns the score of a queue in a list ByWaiters or ByWait.
+func (r *ranking) score(kvs []*mvccpb.KeyValue) (score int64) {
 	q := queue.New(kvs)
 	q.Advance(func(*queue.Key) {})
-	for k := q.First(); k != nil; k = k.Next() {
-		if !k.Holds && !k.Auxiliary {
-			n++
+	for _, kv := range kvs {
+		switch k := q.Get(string(kv.Key)); {
+		case k.Holds || k.Auxiliary:
+		case r.order == ByWaiters:
+			score++
+		case r.horizon != 0 && k.Created > r.horizon:
+			return 0
+		case !queue.IsStandby(kv):
+			return waitScore(k.Created)
 		}
 	}
-	return n
+	return score
 }
 
-// trim sorts the candidates, most waiters first and then by name, and drops all but the first keep.
+// trim sorts the candidates, and drops all but the first keep.
 func (r *ranking) trim() {
 	slices.SortFunc(r.best, func(a, b rankedQueue) int { return a.compare(b.rank) })
 	keep := min(r.keep, len(r.best))

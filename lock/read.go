@@ -75,6 +75,7 @@ func standings(kvs []*mvccpb.KeyValue) *Queue {
 	for _, kv := range kvs {
 		e := standingOf(kv)
 		e.Holds, e.Position = queued.Get(e.Key).Holds, len(q.Entries)
+		e.Standby = queue.Flag(queue.IsStandby(kv))
 		if !e.Auxiliary {
 			q.Entries = append(q.Entries, *e)
 		} else if e.Position == 0 || q.Entries[e.Position-1].Token != e.Token {

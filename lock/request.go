@@ -78,6 +78,8 @@ type Request struct {
 	SoleLock bool
 	// Candidate, unless nil, makes the request a candidacy in an election, with that value. See Service.stand.
 	Candidate []byte
+	// Standby marks a new queue entry as one whose wait is no fault. See queue.IsStandby.
+	Standby bool
 	// Waiting, unless nil, is called with the key of each queue entry that has to wait. The call waits for it.
 	Waiting func(key string)
 }

@@ -1,10 +1,12 @@
 package expiries
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -66,7 +68,16 @@ func merge(all []*latchkeyv1.Expiry) []*latchkeyv1.Expiry {
 			unique[id] = e
 		}
 	}
-	return slices.SortedFunc(maps.Values(unique), func(a, b *latchkeyv1.Expiry) int {
-		return cmp.Or(cmp.Compare(b.GetRevision(), a.GetRevision()), cmp.Compare(a.GetLockKey(), b.GetLockKey()))
-	})
+	return slices.SortedFunc(maps.Values(unique), Compare)
+}
+
+// Compare orders expiries newest first, and those of one revision by their holders' keys.
+func Compare(a, b *latchkeyv1.Expiry) int {
+	return cmp.Or(cmp.Compare(b.GetRevision(), a.GetRevision()), bytes.Compare(a.GetHolder().GetKey(), b.GetHolder().GetKey()))
+}
+
+// Mentions reports whether a holder's client ID, name, metadata or value contains a text.
+func Mentions(holder *latchkeyv1.Place, text string) bool {
+	fields := []string{holder.GetClientId(), holder.GetHolderName(), holder.GetMetadata(), holder.GetValue()}
+	return slices.ContainsFunc(fields, func(field string) bool { return strings.Contains(field, text) })
 }

@@ -19,7 +19,7 @@ responses:
   - schema: Acquired
     message: AcquireResponse
     description: The fields of one Grant, or grants if the request had keys.
-    except: [lock_key, position, holders, holder_count, delayed_ms, delayed_token, minimum_hold]
+    except: [lock_key, position, holders, holder_count, delayed_ms, delayed_token, minimum_hold, former_holder]
     extras:
       - {after: acquired, embed: Grant}
   - schema: NotAcquired

@@ -123,12 +123,18 @@ func (h *Handler) list(_ http.ResponseWriter, r *http.Request, _ string) (int, a
 	if m.Values, err = flagOf(query, "values"); err != nil {
 		return 0, nil, err
 	}
+	m.Details, err = flagOf(query, "details")
+	if err != nil {
+		return 0, nil, err
+	}
 	switch query.Get("sort") {
 	case "":
 	case "waiters":
 		m.ByWaiters = true
+	case "wait":
+		m.ByWait = true
 	default:
-		return 0, nil, &lock.FieldError{Field: "sort", Reason: "can only be waiters"}
+		return 0, nil, &lock.FieldError{Field: "sort", Reason: "must be wait or waiters"}
 	}
 	resp, err := h.calls.List(r.Context(), m)
 	return http.StatusOK, new(lockjson.ListOf(resp)), err
@@ -140,7 +146,9 @@ func (h *Handler) expiries(_ http.ResponseWriter, r *http.Request, _ string) (in
 	if err != nil {
 		return 0, nil, err
 	}
-	m := &latchkeyv1.ListExpiriesRequest{Prefix: query.Get("prefix"), LockKey: query.Get("lock_key"), Limit: limit}
+	m := &latchkeyv1.ListExpiriesRequest{
+		Prefix: query.Get("prefix"), LockKey: query.Get("lock_key"), Limit: limit, Holder: query.Get("holder"), Cursor: query.Get("cursor"),
+	}
 	resp, err := h.expiry.ListExpiries(r.Context(), m)
 	return http.StatusOK, new(lockjson.ExpiriesOf(resp)), err
 }

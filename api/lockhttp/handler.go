@@ -67,8 +67,8 @@ func New(conn grpc.ClientConnInterface, failed func(context.Context, http.Header
 		posted("sessions/renew", lockjson.Session{}, h.renewSession),
 		posted("sessions/close", lockjson.Closed{}, h.closeSession),
 		posted("sessions/renewals", renewalResultsJSON{}, h.renewMany),
-		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values"}, Response: lockjson.List{}, serve: h.list},
-		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit"}, Response: lockjson.Expiries{}, serve: h.expiries},
+		{Method: http.MethodGet, Path: Prefix + "locks", query: []string{"prefix", "limit", "cursor", "sort", "holder", "values", "details"}, Response: lockjson.List{}, serve: h.list},
+		{Method: http.MethodGet, Path: Prefix + "expiries", query: []string{"prefix", "lock_key", "limit", "holder", "cursor"}, Response: lockjson.Expiries{}, serve: h.expiries},
 		{Method: http.MethodGet, Path: watchPath, query: []string{"from"}, Response: lockjson.Event{}, serve: h.watch},
 		{Method: http.MethodGet, Path: lockPath, query: []string{"details"}, Response: lockjson.Lock{}, serve: h.get},
 	}

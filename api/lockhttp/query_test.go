@@ -13,7 +13,7 @@ import (
 
 // The parameters of GET routes are not generated, so a new field of their requests must be added by hand.
 func TestEveryFieldOfAQueryIsAParameter(t *testing.T) {
-	renamed := map[string]string{"by_waiters": "sort", "from_revision": "from"}
+	renamed := map[string]string{"by_waiters": "sort", "by_wait": "sort", "from_revision": "from"}
 	h := New(nil, nil)
 	for path, request := range map[string]proto.Message{
 		Prefix + "locks":    &latchkeyv1.ListRequest{},

@@ -25,6 +25,7 @@ type acquireJSON struct {
 	HolderName     string   `json:"holder_name"`
 	SoleLock       bool     `json:"sole_lock"`
 	CandidateValue *string  `json:"candidate_value"`
+	Standby        bool     `json:"standby"`
 }
 
 func (r *acquireJSON) message() (m *latchkeyv1.AcquireRequest, err error) {
@@ -52,6 +53,7 @@ func (r *acquireJSON) message() (m *latchkeyv1.AcquireRequest, err error) {
 	m.HolderName = r.HolderName
 	m.SoleLock = r.SoleLock
 	m.CandidateValue = optionalBytes(r.CandidateValue)
+	m.Standby = r.Standby
 	return m, nil
 }
 

@@ -88,9 +88,10 @@ paths:
         - {name: prefix, in: query, schema: {type: string}, description: A prefix of the lock names.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
-        - {name: sort, in: query, schema: {type: string, enum: [waiters]}, description: 'Most waiters first, instead of by name.'}
-        - {name: holder, in: query, schema: {type: string}, description: 'Text in the client ID, name or metadata of a holder.'}
+        - {name: sort, in: query, schema: {type: string, enum: [wait, waiters]}, description: 'The longest wait or the most waiters first, instead of by name.'}
+        - {name: holder, in: query, schema: {type: string}, description: 'Text in the client ID, name or metadata of a holder or former holder.'}
         - {name: values, in: query, schema: {type: boolean, default: false}, description: "Adds the start of each leader's value."}
+        - {name: details, in: query, schema: {type: boolean, default: false}, description: 'Adds held_ms, at the cost of further reads.'}
       responses:
         '200':
           description: A page.
@@ -131,6 +132,8 @@ paths:
       parameters:
         - {name: prefix, in: query, schema: {type: string}, description: A prefix of the lock names.}
         - {name: lock_key, in: query, schema: {type: string}, description: The name of one lock.}
+        - {name: holder, in: query, schema: {type: string}, description: 'Text in the client ID, name, metadata or value of the holder.'}
+        - {name: cursor, in: query, schema: {type: string}, description: The cursor from the previous page.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
       responses:
         '200':
@@ -716,6 +719,7 @@ components:
         holder_name: {type: string, maxLength: 256, description: 'holder_name tells operators where the request comes from, such as "HOST:PID". Unlike client_id, it has no effect on locking, so requests may share it.'}
         sole_lock: {type: boolean, default: false, description: 'sole_lock lets a client reuse a session that has a span. The request fails as session_busy (FailedPrecondition) if the session has another queue entry, or is not on the lock''s shard. It requires session_id and request_id, and excludes keys, hold_at_least_ms and candidate_value.'}
         candidate_value: {type: string, description: 'candidate_value campaigns in an election of etcd''s recipes, with this value. The entry stays queued until it is released or its session ends, even if the call fails. It requires session_id, and excludes keys, client_id, a shared mode, permits, metadata and hold_at_least_ms.'}
+        standby: {type: boolean, default: false, description: 'standby says that a long wait is expected, as for a spare instance of a leader. Alerts and the order by wait then ignore the request. It has no effect on locking.'}
     Renew:
       type: object
       additionalProperties: false
@@ -798,7 +802,10 @@ components:
         holds: {type: integer, format: int32}
         since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
         waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
-        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        waited_at_least_ms: {type: integer, format: int64, description: 'waited_at_least_ms is a lower bound that replaces waited_ms if details cannot supply that, as after a restart of the node.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. The time is then at least held_at_least_ms, and at most waited_ms unless that is 0.'}
+        held_at_least_ms: {type: integer, format: int64, description: 'held_at_least_ms is set only with details, and only if held_ms is absent.'}
+        standby: {type: boolean, description: 'standby marks an election''s candidate, or an entry that was requested with standby. Only Get, List and ListExpiries set it for a candidate.'}
         remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
         minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
         metadata: {type: string}
@@ -835,6 +842,7 @@ components:
         delayed_ms: {type: integer, format: int64, description: 'delayed_ms is the remaining time of a lock delay, or of a minimum hold whose holder has ended, in whole seconds.'}
         delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
         minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+        former_holder: {$ref: '#/components/schemas/Place', description: 'former_holder describes the holder of delayed_token, without its session. It is absent if a node of release 1.3 granted the lock.'}
     Waiting:
       type: object
       description: WaitingClient is a client in a deadlock. If the caller may not read its lock, only client_id is set. That is empty too if the caller may not read the previous lock of the cycle either.
@@ -877,12 +885,14 @@ components:
         revision: {type: integer, format: int64}
         delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
         minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+        former_holder: {$ref: '#/components/schemas/Place', description: 'former_holder describes the holder of delayed_token, without its session. It is absent if a node of release 1.3 granted the lock.'}
     List:
       type: object
       properties:
         locks: {type: array, items: {$ref: '#/components/schemas/Listed'}}
         cursor: {type: string, description: cursor is empty on the last page.}
         revision: {type: integer, format: int64}
+        by_wait: {type: boolean, description: by_wait confirms that order. A node of release 1.3 ignores the request's by_wait.}
     Listed:
       type: object
       properties:
@@ -890,13 +900,18 @@ components:
         holders: {type: array, items: {$ref: '#/components/schemas/Place'}, description: 'holders are the oldest holders, at most ten. If there are more, the request''s holder selects among them.'}
         holder_count: {type: integer, format: int32, description: holder_count is the number of all holders.}
         waiters: {type: integer, format: int32}
+        standbys: {type: integer, format: int32, description: 'standbys is how many of the waiters are standbys, whose wait is no fault.'}
+        longest_wait_ms: {type: integer, format: int64, description: longest_wait_ms is how long the oldest waiter that is not a standby has waited. It is absent if there is no such waiter.}
+        longest_wait_is_lower_bound: {type: boolean, description: 'longest_wait_is_lower_bound is set if that waiter may have waited longer, as after a restart of the node.'}
         delayed_token: {type: integer, format: int64, description: delayed_token is the token of the former holder whose lock delay or minimum hold is running. A force-release with this token lifts both.}
         minimum_hold: {type: boolean, description: minimum_hold is set if that holder's minimum hold is running.}
+        former_holder: {$ref: '#/components/schemas/Place', description: 'former_holder describes the holder of delayed_token, without its session. It is absent if a node of release 1.3 granted the lock.'}
     Expiries:
       type: object
       properties:
         expiries: {type: array, items: {$ref: '#/components/schemas/Expiry'}}
         more: {type: boolean, description: more is set if older expiries were left out.}
+        cursor: {type: string, description: cursor selects those older expiries. It is empty on the last page.}
         silent_nodes: {type: integer, format: int32, description: 'silent_nodes counts the nodes that did not respond, whose expiries may be missing.'}
         complete_ms: {type: integer, format: int64, description: 'Expiries that are older than complete_ms may be missing, because a node has restarted or run out of room.'}
     Expiry:
@@ -916,7 +931,10 @@ components:
         holds: {type: integer, format: int32}
         since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
         waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
-        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        waited_at_least_ms: {type: integer, format: int64, description: 'waited_at_least_ms is a lower bound that replaces waited_ms if details cannot supply that, as after a restart of the node.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. The time is then at least held_at_least_ms, and at most waited_ms unless that is 0.'}
+        held_at_least_ms: {type: integer, format: int64, description: 'held_at_least_ms is set only with details, and only if held_ms is absent.'}
+        standby: {type: boolean, description: 'standby marks an election''s candidate, or an entry that was requested with standby. Only Get, List and ListExpiries set it for a candidate.'}
         remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
         minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
         metadata: {type: string}
@@ -939,7 +957,10 @@ components:
         holds: {type: integer, format: int32}
         since_epoch_ms: {type: integer, format: int64, description: since_epoch_ms is the time of the request on the receiving node's clock. It is 0 for entries of etcd's recipes.}
         waited_ms: {type: integer, format: int64, description: 'waited_ms is the time since the request. It is 0 for entries of etcd''s recipes, unless details supply it.'}
-        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. waited_ms is then an upper bound.'}
+        waited_at_least_ms: {type: integer, format: int64, description: 'waited_at_least_ms is a lower bound that replaces waited_ms if details cannot supply that, as after a restart of the node.'}
+        held_ms: {type: integer, format: int64, description: 'held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with details. It is absent if the node does not know, as after a restart or a compaction, and from the ninth holder on. The time is then at least held_at_least_ms, and at most waited_ms unless that is 0.'}
+        held_at_least_ms: {type: integer, format: int64, description: 'held_at_least_ms is set only with details, and only if held_ms is absent.'}
+        standby: {type: boolean, description: 'standby marks an election''s candidate, or an entry that was requested with standby. Only Get, List and ListExpiries set it for a candidate.'}
         remaining_ms: {type: integer, format: int64, description: 'remaining_ms is the lease''s remaining time, rounded down to seconds. Only Get sets it, for holders.'}
         minimum_remaining_ms: {type: integer, format: int64, description: 'minimum_remaining_ms is like remaining_ms, for the holder''s minimum hold.'}
         metadata: {type: string}

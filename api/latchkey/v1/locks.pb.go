@@ -195,8 +195,11 @@ type AcquireRequest struct {
 	// until it is released or its session ends, even if the call fails. It requires session_id, and
 	// excludes keys, client_id, a shared mode, permits, metadata and hold_at_least_ms.
 	CandidateValue []byte `protobuf:"bytes,19,opt,name=candidate_value,json=candidateValue,proto3,oneof" json:"candidate_value,omitempty"` // JSON: text
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// standby says that a long wait is expected, as for a spare instance of a leader. Alerts and the order
+	// by wait then ignore the request. It has no effect on locking.
+	Standby       bool `protobuf:"varint,20,opt,name=standby,proto3" json:"standby,omitempty"` // JSON: default: false
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcquireRequest) Reset() {
@@ -362,6 +365,13 @@ func (x *AcquireRequest) GetCandidateValue() []byte {
 	return nil
 }
 
+func (x *AcquireRequest) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 // AcquireResponse has the grants if acquired is true. Otherwise it describes the unavailable lock.
 type AcquireResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -385,7 +395,10 @@ type AcquireResponse struct {
 	// force-release with this token lifts both.
 	DelayedToken int64 `protobuf:"varint,8,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
 	// minimum_hold is set if that holder's minimum hold is running.
-	MinimumHold   bool `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	MinimumHold bool `protobuf:"varint,9,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	// former_holder describes the holder of delayed_token, without its session. It is absent if a node of
+	// release 1.3 granted the lock.
+	FormerHolder  *Place `protobuf:"bytes,11,opt,name=former_holder,json=formerHolder,proto3" json:"former_holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -488,6 +501,13 @@ func (x *AcquireResponse) GetMinimumHold() bool {
 		return x.MinimumHold
 	}
 	return false
+}
+
+func (x *AcquireResponse) GetFormerHolder() *Place {
+	if x != nil {
+		return x.FormerHolder
+	}
+	return nil
 }
 
 // Deadlock is a detail of the Aborted error that ends the youngest request in a wait-for cycle.
@@ -897,10 +917,18 @@ type Place struct {
 	// waited_ms is the time since the request. It is 0 for entries of etcd's recipes, unless details
 	// supply it.
 	WaitedMs int64 `protobuf:"varint,12,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	// waited_at_least_ms is a lower bound that replaces waited_ms if details cannot supply that, as after
+	// a restart of the node.
+	WaitedAtLeastMs int64 `protobuf:"varint,17,opt,name=waited_at_least_ms,json=waitedAtLeastMs,proto3" json:"waited_at_least_ms,omitempty"` // JSON: omitempty
 	// held_ms is how long a holder has had the lock, to within a second or 1%. It is set only with
 	// details. It is absent if the node does not know, as after a restart or a compaction, and from the
-	// ninth holder on. waited_ms is then an upper bound.
+	// ninth holder on. The time is then at least held_at_least_ms, and at most waited_ms unless that is 0.
 	HeldMs *int64 `protobuf:"varint,16,opt,name=held_ms,json=heldMs,proto3,oneof" json:"held_ms,omitempty"`
+	// held_at_least_ms is set only with details, and only if held_ms is absent.
+	HeldAtLeastMs int64 `protobuf:"varint,18,opt,name=held_at_least_ms,json=heldAtLeastMs,proto3" json:"held_at_least_ms,omitempty"` // JSON: omitempty
+	// standby marks an election's candidate, or an entry that was requested with standby. Only Get, List
+	// and ListExpiries set it for a candidate.
+	Standby bool `protobuf:"varint,19,opt,name=standby,proto3" json:"standby,omitempty"` // JSON: omitempty
 	// remaining_ms is the lease's remaining time, rounded down to seconds. Only Get sets it, for
 	// holders.
 	RemainingMs int64 `protobuf:"varint,9,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"` // JSON: manual
@@ -1016,11 +1044,32 @@ func (x *Place) GetWaitedMs() int64 {
 	return 0
 }
 
+func (x *Place) GetWaitedAtLeastMs() int64 {
+	if x != nil {
+		return x.WaitedAtLeastMs
+	}
+	return 0
+}
+
 func (x *Place) GetHeldMs() int64 {
 	if x != nil && x.HeldMs != nil {
 		return *x.HeldMs
 	}
 	return 0
+}
+
+func (x *Place) GetHeldAtLeastMs() int64 {
+	if x != nil {
+		return x.HeldAtLeastMs
+	}
+	return 0
+}
+
+func (x *Place) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 func (x *Place) GetRemainingMs() int64 {
@@ -1506,7 +1555,10 @@ type Lock struct {
 	// force-release with this token lifts both.
 	DelayedToken int64 `protobuf:"varint,6,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
 	// minimum_hold is set if that holder's minimum hold is running.
-	MinimumHold   bool `protobuf:"varint,7,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	MinimumHold bool `protobuf:"varint,7,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	// former_holder describes the holder of delayed_token, without its session. It is absent if a node of
+	// release 1.3 granted the lock.
+	FormerHolder  *Place `protobuf:"bytes,8,opt,name=former_holder,json=formerHolder,proto3" json:"former_holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1590,6 +1642,13 @@ func (x *Lock) GetMinimumHold() bool {
 	return false
 }
 
+func (x *Lock) GetFormerHolder() *Place {
+	if x != nil {
+		return x.FormerHolder
+	}
+	return nil
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Prefix string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
@@ -1599,10 +1658,17 @@ type ListRequest struct {
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// by_waiters sorts by the number of waiters, highest first, instead of by name.
 	ByWaiters bool `protobuf:"varint,4,opt,name=by_waiters,json=byWaiters,proto3" json:"by_waiters,omitempty"`
-	// holder selects the locks that have a holder whose client ID, name or metadata contains this text.
+	// by_wait sorts by the longest wait that is not a standby's, longest first. The locks without such a
+	// wait follow by name. It excludes by_waiters.
+	ByWait bool `protobuf:"varint,7,opt,name=by_wait,json=byWait,proto3" json:"by_wait,omitempty"`
+	// holder selects the locks that have a holder or former_holder whose client ID, name or metadata
+	// contains this text.
 	Holder string `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
 	// values adds the first 256 bytes of each leader's value, as far as a second of further reads allows.
-	Values        bool `protobuf:"varint,6,opt,name=values,proto3" json:"values,omitempty"`
+	Values bool `protobuf:"varint,6,opt,name=values,proto3" json:"values,omitempty"`
+	// details adds held_ms to the holders, and waited_ms to those of etcd's recipes. It works down the
+	// page as far as a second of further reads allows.
+	Details       bool `protobuf:"varint,8,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1665,6 +1731,13 @@ func (x *ListRequest) GetByWaiters() bool {
 	return false
 }
 
+func (x *ListRequest) GetByWait() bool {
+	if x != nil {
+		return x.ByWait
+	}
+	return false
+}
+
 func (x *ListRequest) GetHolder() string {
 	if x != nil {
 		return x.Holder
@@ -1679,12 +1752,21 @@ func (x *ListRequest) GetValues() bool {
 	return false
 }
 
+func (x *ListRequest) GetDetails() bool {
+	if x != nil {
+		return x.Details
+	}
+	return false
+}
+
 type ListResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Locks []*LockSummary         `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
 	// cursor is empty on the last page.
-	Cursor        string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // JSON: omitempty
-	Revision      int64  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Cursor   string `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // JSON: omitempty
+	Revision int64  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// by_wait confirms that order. A node of release 1.3 ignores the request's by_wait.
+	ByWait        bool `protobuf:"varint,4,opt,name=by_wait,json=byWait,proto3" json:"by_wait,omitempty"` // JSON: omitempty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1740,6 +1822,13 @@ func (x *ListResponse) GetRevision() int64 {
 	return 0
 }
 
+func (x *ListResponse) GetByWait() bool {
+	if x != nil {
+		return x.ByWait
+	}
+	return false
+}
+
 type LockSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	LockKey string                 `protobuf:"bytes,1,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
@@ -1748,11 +1837,21 @@ type LockSummary struct {
 	// holder_count is the number of all holders.
 	HolderCount int32 `protobuf:"varint,6,opt,name=holder_count,json=holderCount,proto3" json:"holder_count,omitempty"`
 	Waiters     int32 `protobuf:"varint,3,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// standbys is how many of the waiters are standbys, whose wait is no fault.
+	Standbys int32 `protobuf:"varint,7,opt,name=standbys,proto3" json:"standbys,omitempty"` // JSON: omitempty
+	// longest_wait_ms is how long the oldest waiter that is not a standby has waited. It is absent if there
+	// is no such waiter.
+	LongestWaitMs *int64 `protobuf:"varint,8,opt,name=longest_wait_ms,json=longestWaitMs,proto3,oneof" json:"longest_wait_ms,omitempty"`
+	// longest_wait_is_lower_bound is set if that waiter may have waited longer, as after a restart of the node.
+	LongestWaitIsLowerBound bool `protobuf:"varint,9,opt,name=longest_wait_is_lower_bound,json=longestWaitIsLowerBound,proto3" json:"longest_wait_is_lower_bound,omitempty"` // JSON: omitempty
 	// delayed_token is the token of the former holder whose lock delay or minimum hold is running. A
 	// force-release with this token lifts both.
 	DelayedToken int64 `protobuf:"varint,4,opt,name=delayed_token,json=delayedToken,proto3" json:"delayed_token,omitempty"` // JSON: omitempty
 	// minimum_hold is set if that holder's minimum hold is running.
-	MinimumHold   bool `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	MinimumHold bool `protobuf:"varint,5,opt,name=minimum_hold,json=minimumHold,proto3" json:"minimum_hold,omitempty"` // JSON: omitempty
+	// former_holder describes the holder of delayed_token, without its session. It is absent if a node of
+	// release 1.3 granted the lock.
+	FormerHolder  *Place `protobuf:"bytes,10,opt,name=former_holder,json=formerHolder,proto3" json:"former_holder,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1815,6 +1914,27 @@ func (x *LockSummary) GetWaiters() int32 {
 	return 0
 }
 
+func (x *LockSummary) GetStandbys() int32 {
+	if x != nil {
+		return x.Standbys
+	}
+	return 0
+}
+
+func (x *LockSummary) GetLongestWaitMs() int64 {
+	if x != nil && x.LongestWaitMs != nil {
+		return *x.LongestWaitMs
+	}
+	return 0
+}
+
+func (x *LockSummary) GetLongestWaitIsLowerBound() bool {
+	if x != nil {
+		return x.LongestWaitIsLowerBound
+	}
+	return false
+}
+
 func (x *LockSummary) GetDelayedToken() int64 {
 	if x != nil {
 		return x.DelayedToken
@@ -1829,13 +1949,24 @@ func (x *LockSummary) GetMinimumHold() bool {
 	return false
 }
 
+func (x *LockSummary) GetFormerHolder() *Place {
+	if x != nil {
+		return x.FormerHolder
+	}
+	return nil
+}
+
 type ListExpiriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefix selects the locks whose names start with it, and lock_key selects one lock.
 	Prefix  string `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	LockKey string `protobuf:"bytes,2,opt,name=lock_key,json=lockKey,proto3" json:"lock_key,omitempty"`
 	// limit is at most 1000. 0 means 100.
-	Limit         int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// holder selects the holders whose client ID, name, metadata or value contains this text.
+	Holder string `protobuf:"bytes,4,opt,name=holder,proto3" json:"holder,omitempty"`
+	// cursor comes from the previous page.
+	Cursor        string `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1891,11 +2022,27 @@ func (x *ListExpiriesRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ListExpiriesRequest) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
+func (x *ListExpiriesRequest) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
+}
+
 type ListExpiriesResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Expiries []*Expiry              `protobuf:"bytes,1,rep,name=expiries,proto3" json:"expiries,omitempty"`
 	// more is set if older expiries were left out.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	// cursor selects those older expiries. It is empty on the last page.
+	Cursor string `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"` // JSON: omitempty
 	// silent_nodes counts the nodes that did not respond, whose expiries may be missing.
 	SilentNodes int32 `protobuf:"varint,3,opt,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
 	// Expiries that are older than complete_ms may be missing, because a node has restarted or run out
@@ -1947,6 +2094,13 @@ func (x *ListExpiriesResponse) GetMore() bool {
 		return x.More
 	}
 	return false
+}
+
+func (x *ListExpiriesResponse) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
 }
 
 func (x *ListExpiriesResponse) GetSilentNodes() int32 {
@@ -2687,7 +2841,7 @@ var File_latchkey_v1_locks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\x89\x05\n" +
+	"\x17latchkey/v1/locks.proto\x12\vlatchkey.v1\"\xa3\x05\n" +
 	"\x0eAcquireRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12%\n" +
@@ -2711,8 +2865,9 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\vholder_name\x18\x11 \x01(\tR\n" +
 	"holderName\x12\x1b\n" +
 	"\tsole_lock\x18\x12 \x01(\bR\bsoleLock\x12,\n" +
-	"\x0fcandidate_value\x18\x13 \x01(\fH\x00R\x0ecandidateValue\x88\x01\x01B\x12\n" +
-	"\x10_candidate_value\"\xe4\x02\n" +
+	"\x0fcandidate_value\x18\x13 \x01(\fH\x00R\x0ecandidateValue\x88\x01\x01\x12\x18\n" +
+	"\astandby\x18\x14 \x01(\bR\astandbyB\x12\n" +
+	"\x10_candidate_value\"\x9d\x03\n" +
 	"\x0fAcquireResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12*\n" +
 	"\x06grants\x18\x02 \x03(\v2\x12.latchkey.v1.GrantR\x06grants\x12\x19\n" +
@@ -2725,7 +2880,8 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
 	"delayed_ms\x18\a \x01(\x03R\tdelayedMs\x12#\n" +
 	"\rdelayed_token\x18\b \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\"<\n" +
+	"\fminimum_hold\x18\t \x01(\bR\vminimumHold\x127\n" +
+	"\rformer_holder\x18\v \x01(\v2\x12.latchkey.v1.PlaceR\fformerHolder\"<\n" +
 	"\bDeadlock\x120\n" +
 	"\x05cycle\x18\x01 \x03(\v2\x1a.latchkey.v1.WaitingClientR\x05cycle\"\xaf\x01\n" +
 	"\rWaitingClient\x12\x1b\n" +
@@ -2753,7 +2909,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12'\n" +
-	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\xf6\x03\n" +
+	"\x10hold_at_least_ms\x18\t \x01(\x03R\rholdAtLeastMs\"\xe6\x04\n" +
 	"\x05Place\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x12\x1f\n" +
 	"\vholder_name\x18\x0e \x01(\tR\n" +
@@ -2766,8 +2922,11 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\x02of\x18\x06 \x01(\x05R\x02of\x12\x14\n" +
 	"\x05holds\x18\a \x01(\x05R\x05holds\x12$\n" +
 	"\x0esince_epoch_ms\x18\b \x01(\x03R\fsinceEpochMs\x12\x1b\n" +
-	"\twaited_ms\x18\f \x01(\x03R\bwaitedMs\x12\x1c\n" +
-	"\aheld_ms\x18\x10 \x01(\x03H\x00R\x06heldMs\x88\x01\x01\x12!\n" +
+	"\twaited_ms\x18\f \x01(\x03R\bwaitedMs\x12+\n" +
+	"\x12waited_at_least_ms\x18\x11 \x01(\x03R\x0fwaitedAtLeastMs\x12\x1c\n" +
+	"\aheld_ms\x18\x10 \x01(\x03H\x00R\x06heldMs\x88\x01\x01\x12'\n" +
+	"\x10held_at_least_ms\x18\x12 \x01(\x03R\rheldAtLeastMs\x12\x18\n" +
+	"\astandby\x18\x13 \x01(\bR\astandby\x12!\n" +
 	"\fremaining_ms\x18\t \x01(\x03R\vremainingMs\x120\n" +
 	"\x14minimum_remaining_ms\x18\r \x01(\x03R\x12minimumRemainingMs\x12\x1a\n" +
 	"\bmetadata\x18\n" +
@@ -2808,7 +2967,7 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12\x18\n" +
-	"\adetails\x18\x02 \x01(\bR\adetails\"\x80\x02\n" +
+	"\adetails\x18\x02 \x01(\bR\adetails\"\xb9\x02\n" +
 	"\x04Lock\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12,\n" +
@@ -2817,33 +2976,46 @@ const file_latchkey_v1_locks_proto_rawDesc = "" +
 	"delayed_ms\x18\x05 \x01(\x03R\tdelayedMs\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12#\n" +
 	"\rdelayed_token\x18\x06 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\"\xa2\x01\n" +
+	"\fminimum_hold\x18\a \x01(\bR\vminimumHold\x127\n" +
+	"\rformer_holder\x18\b \x01(\v2\x12.latchkey.v1.PlaceR\fformerHolder\"\xd5\x01\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1d\n" +
 	"\n" +
-	"by_waiters\x18\x04 \x01(\bR\tbyWaiters\x12\x16\n" +
+	"by_waiters\x18\x04 \x01(\bR\tbyWaiters\x12\x17\n" +
+	"\aby_wait\x18\a \x01(\bR\x06byWait\x12\x16\n" +
 	"\x06holder\x18\x05 \x01(\tR\x06holder\x12\x16\n" +
-	"\x06values\x18\x06 \x01(\bR\x06values\"r\n" +
+	"\x06values\x18\x06 \x01(\bR\x06values\x12\x18\n" +
+	"\adetails\x18\b \x01(\bR\adetails\"\x8b\x01\n" +
 	"\fListResponse\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.latchkey.v1.LockSummaryR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x03R\brevision\"\xdb\x01\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x17\n" +
+	"\aby_wait\x18\x04 \x01(\bR\x06byWait\"\xaf\x03\n" +
 	"\vLockSummary\x12\x19\n" +
 	"\block_key\x18\x01 \x01(\tR\alockKey\x12,\n" +
 	"\aholders\x18\x02 \x03(\v2\x12.latchkey.v1.PlaceR\aholders\x12!\n" +
 	"\fholder_count\x18\x06 \x01(\x05R\vholderCount\x12\x18\n" +
-	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12#\n" +
+	"\awaiters\x18\x03 \x01(\x05R\awaiters\x12\x1a\n" +
+	"\bstandbys\x18\a \x01(\x05R\bstandbys\x12+\n" +
+	"\x0flongest_wait_ms\x18\b \x01(\x03H\x00R\rlongestWaitMs\x88\x01\x01\x12<\n" +
+	"\x1blongest_wait_is_lower_bound\x18\t \x01(\bR\x17longestWaitIsLowerBound\x12#\n" +
 	"\rdelayed_token\x18\x04 \x01(\x03R\fdelayedToken\x12!\n" +
-	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\"^\n" +
+	"\fminimum_hold\x18\x05 \x01(\bR\vminimumHold\x127\n" +
+	"\rformer_holder\x18\n" +
+	" \x01(\v2\x12.latchkey.v1.PlaceR\fformerHolderB\x12\n" +
+	"\x10_longest_wait_ms\"\x8e\x01\n" +
 	"\x13ListExpiriesRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x19\n" +
 	"\block_key\x18\x02 \x01(\tR\alockKey\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"\x9f\x01\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x16\n" +
+	"\x06holder\x18\x04 \x01(\tR\x06holder\x12\x16\n" +
+	"\x06cursor\x18\x05 \x01(\tR\x06cursor\"\xb7\x01\n" +
 	"\x14ListExpiriesResponse\x12/\n" +
 	"\bexpiries\x18\x01 \x03(\v2\x13.latchkey.v1.ExpiryR\bexpiries\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\x12!\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\x12\x16\n" +
+	"\x06cursor\x18\x05 \x01(\tR\x06cursor\x12!\n" +
 	"\fsilent_nodes\x18\x03 \x01(\x05R\vsilentNodes\x12\x1f\n" +
 	"\vcomplete_ms\x18\x04 \x01(\x03R\n" +
 	"completeMs\"\x82\x01\n" +
@@ -2980,53 +3152,56 @@ var file_latchkey_v1_locks_proto_depIdxs = []int32{
 	0,  // 0: latchkey.v1.AcquireRequest.mode:type_name -> latchkey.v1.Mode
 	8,  // 1: latchkey.v1.AcquireResponse.grants:type_name -> latchkey.v1.Grant
 	9,  // 2: latchkey.v1.AcquireResponse.holders:type_name -> latchkey.v1.Place
-	5,  // 3: latchkey.v1.Deadlock.cycle:type_name -> latchkey.v1.WaitingClient
-	7,  // 4: latchkey.v1.AcquireProgress.position:type_name -> latchkey.v1.Position
-	3,  // 5: latchkey.v1.AcquireProgress.response:type_name -> latchkey.v1.AcquireResponse
-	0,  // 6: latchkey.v1.Place.mode:type_name -> latchkey.v1.Mode
-	9,  // 7: latchkey.v1.ValidateResponse.holders:type_name -> latchkey.v1.Place
-	9,  // 8: latchkey.v1.Lock.holders:type_name -> latchkey.v1.Place
-	9,  // 9: latchkey.v1.Lock.waiters:type_name -> latchkey.v1.Place
-	20, // 10: latchkey.v1.ListResponse.locks:type_name -> latchkey.v1.LockSummary
-	9,  // 11: latchkey.v1.LockSummary.holders:type_name -> latchkey.v1.Place
-	23, // 12: latchkey.v1.ListExpiriesResponse.expiries:type_name -> latchkey.v1.Expiry
-	9,  // 13: latchkey.v1.Expiry.holder:type_name -> latchkey.v1.Place
-	26, // 14: latchkey.v1.WatchResponse.events:type_name -> latchkey.v1.LockEvent
-	1,  // 15: latchkey.v1.LockEvent.kind:type_name -> latchkey.v1.LockEvent.Kind
-	9,  // 16: latchkey.v1.LockEvent.place:type_name -> latchkey.v1.Place
-	31, // 17: latchkey.v1.Session.span:type_name -> latchkey.v1.Span
-	34, // 18: latchkey.v1.CloseSessionRequest.lift:type_name -> latchkey.v1.Lift
-	2,  // 19: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
-	2,  // 20: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
-	10, // 21: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
-	12, // 22: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
-	14, // 23: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
-	16, // 24: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
-	18, // 25: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
-	24, // 26: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
-	27, // 27: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
-	29, // 28: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
-	32, // 29: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
-	33, // 30: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
-	21, // 31: latchkey.v1.Expiries.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
-	3,  // 32: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
-	6,  // 33: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
-	11, // 34: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
-	13, // 35: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
-	15, // 36: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
-	17, // 37: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
-	19, // 38: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
-	25, // 39: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
-	28, // 40: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
-	30, // 41: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
-	30, // 42: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
-	35, // 43: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
-	22, // 44: latchkey.v1.Expiries.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
-	32, // [32:45] is the sub-list for method output_type
-	19, // [19:32] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	9,  // 3: latchkey.v1.AcquireResponse.former_holder:type_name -> latchkey.v1.Place
+	5,  // 4: latchkey.v1.Deadlock.cycle:type_name -> latchkey.v1.WaitingClient
+	7,  // 5: latchkey.v1.AcquireProgress.position:type_name -> latchkey.v1.Position
+	3,  // 6: latchkey.v1.AcquireProgress.response:type_name -> latchkey.v1.AcquireResponse
+	0,  // 7: latchkey.v1.Place.mode:type_name -> latchkey.v1.Mode
+	9,  // 8: latchkey.v1.ValidateResponse.holders:type_name -> latchkey.v1.Place
+	9,  // 9: latchkey.v1.Lock.holders:type_name -> latchkey.v1.Place
+	9,  // 10: latchkey.v1.Lock.waiters:type_name -> latchkey.v1.Place
+	9,  // 11: latchkey.v1.Lock.former_holder:type_name -> latchkey.v1.Place
+	20, // 12: latchkey.v1.ListResponse.locks:type_name -> latchkey.v1.LockSummary
+	9,  // 13: latchkey.v1.LockSummary.holders:type_name -> latchkey.v1.Place
+	9,  // 14: latchkey.v1.LockSummary.former_holder:type_name -> latchkey.v1.Place
+	23, // 15: latchkey.v1.ListExpiriesResponse.expiries:type_name -> latchkey.v1.Expiry
+	9,  // 16: latchkey.v1.Expiry.holder:type_name -> latchkey.v1.Place
+	26, // 17: latchkey.v1.WatchResponse.events:type_name -> latchkey.v1.LockEvent
+	1,  // 18: latchkey.v1.LockEvent.kind:type_name -> latchkey.v1.LockEvent.Kind
+	9,  // 19: latchkey.v1.LockEvent.place:type_name -> latchkey.v1.Place
+	31, // 20: latchkey.v1.Session.span:type_name -> latchkey.v1.Span
+	34, // 21: latchkey.v1.CloseSessionRequest.lift:type_name -> latchkey.v1.Lift
+	2,  // 22: latchkey.v1.Locks.Acquire:input_type -> latchkey.v1.AcquireRequest
+	2,  // 23: latchkey.v1.Locks.AcquireStream:input_type -> latchkey.v1.AcquireRequest
+	10, // 24: latchkey.v1.Locks.Renew:input_type -> latchkey.v1.RenewRequest
+	12, // 25: latchkey.v1.Locks.Release:input_type -> latchkey.v1.ReleaseRequest
+	14, // 26: latchkey.v1.Locks.Validate:input_type -> latchkey.v1.ValidateRequest
+	16, // 27: latchkey.v1.Locks.Get:input_type -> latchkey.v1.GetRequest
+	18, // 28: latchkey.v1.Locks.List:input_type -> latchkey.v1.ListRequest
+	24, // 29: latchkey.v1.Locks.Watch:input_type -> latchkey.v1.WatchRequest
+	27, // 30: latchkey.v1.Locks.ForceRelease:input_type -> latchkey.v1.ForceReleaseRequest
+	29, // 31: latchkey.v1.Locks.OpenSession:input_type -> latchkey.v1.OpenSessionRequest
+	32, // 32: latchkey.v1.Locks.RenewSession:input_type -> latchkey.v1.RenewSessionRequest
+	33, // 33: latchkey.v1.Locks.CloseSession:input_type -> latchkey.v1.CloseSessionRequest
+	21, // 34: latchkey.v1.Expiries.ListExpiries:input_type -> latchkey.v1.ListExpiriesRequest
+	3,  // 35: latchkey.v1.Locks.Acquire:output_type -> latchkey.v1.AcquireResponse
+	6,  // 36: latchkey.v1.Locks.AcquireStream:output_type -> latchkey.v1.AcquireProgress
+	11, // 37: latchkey.v1.Locks.Renew:output_type -> latchkey.v1.RenewResponse
+	13, // 38: latchkey.v1.Locks.Release:output_type -> latchkey.v1.ReleaseResponse
+	15, // 39: latchkey.v1.Locks.Validate:output_type -> latchkey.v1.ValidateResponse
+	17, // 40: latchkey.v1.Locks.Get:output_type -> latchkey.v1.Lock
+	19, // 41: latchkey.v1.Locks.List:output_type -> latchkey.v1.ListResponse
+	25, // 42: latchkey.v1.Locks.Watch:output_type -> latchkey.v1.WatchResponse
+	28, // 43: latchkey.v1.Locks.ForceRelease:output_type -> latchkey.v1.ForceReleaseResponse
+	30, // 44: latchkey.v1.Locks.OpenSession:output_type -> latchkey.v1.Session
+	30, // 45: latchkey.v1.Locks.RenewSession:output_type -> latchkey.v1.Session
+	35, // 46: latchkey.v1.Locks.CloseSession:output_type -> latchkey.v1.CloseSessionResponse
+	22, // 47: latchkey.v1.Expiries.ListExpiries:output_type -> latchkey.v1.ListExpiriesResponse
+	35, // [35:48] is the sub-list for method output_type
+	22, // [22:35] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_latchkey_v1_locks_proto_init() }
@@ -3041,6 +3216,7 @@ func file_latchkey_v1_locks_proto_init() {
 	}
 	file_latchkey_v1_locks_proto_msgTypes[7].OneofWrappers = []any{}
 	file_latchkey_v1_locks_proto_msgTypes[11].OneofWrappers = []any{}
+	file_latchkey_v1_locks_proto_msgTypes[18].OneofWrappers = []any{}
 	file_latchkey_v1_locks_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

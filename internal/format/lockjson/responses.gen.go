@@ -45,7 +45,10 @@ type Place struct {
 	Holds              int32  `json:"holds"`
 	SinceEpochMs       int64  `json:"since_epoch_ms"`
 	WaitedMs           int64  `json:"waited_ms"`
+	WaitedAtLeastMs    int64  `json:"waited_at_least_ms,omitempty"`
 	HeldMs             *int64 `json:"held_ms,omitempty"`
+	HeldAtLeastMs      int64  `json:"held_at_least_ms,omitempty"`
+	Standby            bool   `json:"standby,omitempty"`
 	RemainingMs        *int64 `json:"remaining_ms,omitempty"`
 	MinimumRemainingMs int64  `json:"minimum_remaining_ms,omitempty"`
 	Metadata           string `json:"metadata,omitempty"`
@@ -69,7 +72,10 @@ func PlaceOf(m *latchkeyv1.Place) Place {
 		Holds:              m.GetHolds(),
 		SinceEpochMs:       m.GetSinceEpochMs(),
 		WaitedMs:           m.GetWaitedMs(),
+		WaitedAtLeastMs:    m.GetWaitedAtLeastMs(),
 		HeldMs:             m.HeldMs,
+		HeldAtLeastMs:      m.GetHeldAtLeastMs(),
+		Standby:            m.GetStandby(),
 		MinimumRemainingMs: m.GetMinimumRemainingMs(),
 		Metadata:           m.GetMetadata(),
 		Value:              m.GetValue(),
@@ -109,6 +115,7 @@ type NotAcquired struct {
 	DelayedMs    int64   `json:"delayed_ms,omitempty"`
 	DelayedToken int64   `json:"delayed_token,omitempty"`
 	MinimumHold  bool    `json:"minimum_hold,omitempty"`
+	FormerHolder *Place  `json:"former_holder,omitempty"`
 }
 
 // NotAcquiredOf converts a message, which may be nil.
@@ -125,6 +132,7 @@ func NotAcquiredOf(m *latchkeyv1.AcquireResponse, errorCode string, clientId str
 		DelayedMs:    m.GetDelayedMs(),
 		DelayedToken: m.GetDelayedToken(),
 		MinimumHold:  m.GetMinimumHold(),
+		FormerHolder: optionalOf(m.GetFormerHolder(), PlaceOf),
 	}
 	return body
 }
@@ -228,6 +236,7 @@ type Lock struct {
 	Revision     int64   `json:"revision"`
 	DelayedToken int64   `json:"delayed_token,omitempty"`
 	MinimumHold  bool    `json:"minimum_hold,omitempty"`
+	FormerHolder *Place  `json:"former_holder,omitempty"`
 }
 
 // LockOf converts a message, which may be nil.
@@ -240,6 +249,7 @@ func LockOf(m *latchkeyv1.Lock) Lock {
 		Revision:     m.GetRevision(),
 		DelayedToken: m.GetDelayedToken(),
 		MinimumHold:  m.GetMinimumHold(),
+		FormerHolder: optionalOf(m.GetFormerHolder(), PlaceOf),
 	}
 	body.finish(m)
 	return body
@@ -250,6 +260,7 @@ type List struct {
 	Locks    []Listed `json:"locks"`
 	Cursor   string   `json:"cursor,omitempty"`
 	Revision int64    `json:"revision"`
+	ByWait   bool     `json:"by_wait,omitempty"`
 }
 
 // ListOf converts a message, which may be nil.
@@ -258,29 +269,41 @@ func ListOf(m *latchkeyv1.ListResponse) List {
 		Locks:    listOf(m.GetLocks(), ListedOf),
 		Cursor:   m.GetCursor(),
 		Revision: m.GetRevision(),
+		ByWait:   m.GetByWait(),
 	}
 	return body
 }
 
 // Listed is a JSON form of [latchkeyv1.LockSummary].
 type Listed struct {
-	LockKey      string  `json:"lock_key"`
-	Holders      []Place `json:"holders"`
-	HolderCount  int32   `json:"holder_count"`
-	Waiters      int32   `json:"waiters"`
-	DelayedToken int64   `json:"delayed_token,omitempty"`
-	MinimumHold  bool    `json:"minimum_hold,omitempty"`
+	LockKey                 string  `json:"lock_key"`
+	Holders                 []Place `json:"holders"`
+	HolderCount             int32   `json:"holder_count"`
+	Waiters                 int32   `json:"waiters"`
+	Standbys                int32   `json:"standbys,omitempty"`
+	LongestWaitMs           *int64  `json:"longest_wait_ms,omitempty"`
+	LongestWaitIsLowerBound bool    `json:"longest_wait_is_lower_bound,omitempty"`
+	DelayedToken            int64   `json:"delayed_token,omitempty"`
+	MinimumHold             bool    `json:"minimum_hold,omitempty"`
+	FormerHolder            *Place  `json:"former_holder,omitempty"`
 }
 
 // ListedOf converts a message, which may be nil.
 func ListedOf(m *latchkeyv1.LockSummary) Listed {
+	if m == nil {
+		m = new(latchkeyv1.LockSummary)
+	}
 	body := Listed{
-		LockKey:      m.GetLockKey(),
-		Holders:      listOf(m.GetHolders(), PlaceOf),
-		HolderCount:  m.GetHolderCount(),
-		Waiters:      m.GetWaiters(),
-		DelayedToken: m.GetDelayedToken(),
-		MinimumHold:  m.GetMinimumHold(),
+		LockKey:                 m.GetLockKey(),
+		Holders:                 listOf(m.GetHolders(), PlaceOf),
+		HolderCount:             m.GetHolderCount(),
+		Waiters:                 m.GetWaiters(),
+		Standbys:                m.GetStandbys(),
+		LongestWaitMs:           m.LongestWaitMs,
+		LongestWaitIsLowerBound: m.GetLongestWaitIsLowerBound(),
+		DelayedToken:            m.GetDelayedToken(),
+		MinimumHold:             m.GetMinimumHold(),
+		FormerHolder:            optionalOf(m.GetFormerHolder(), PlaceOf),
 	}
 	return body
 }
@@ -289,6 +312,7 @@ func ListedOf(m *latchkeyv1.LockSummary) Listed {
 type Expiries struct {
 	Expiries    []Expiry `json:"expiries"`
 	More        bool     `json:"more"`
+	Cursor      string   `json:"cursor,omitempty"`
 	SilentNodes int32    `json:"silent_nodes"`
 	CompleteMs  int64    `json:"complete_ms"`
 }
@@ -298,6 +322,7 @@ func ExpiriesOf(m *latchkeyv1.ListExpiriesResponse) Expiries {
 	body := Expiries{
 		Expiries:    listOf(m.GetExpiries(), ExpiryOf),
 		More:        m.GetMore(),
+		Cursor:      m.GetCursor(),
 		SilentNodes: m.GetSilentNodes(),
 		CompleteMs:  m.GetCompleteMs(),
 	}

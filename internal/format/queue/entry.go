@@ -55,6 +55,8 @@ type Entry struct {
 	Minimum *Minimum `json:"minimum,omitempty"`
 	// Auxiliary marks the lock-delay key or hold key of an entry.
 	Auxiliary bool `json:"guards,omitempty"`
+	// Owner describes the entry that an auxiliary key belongs to. It is nil for a reserved hold key, and in old data.
+	Owner *Owner `json:"owner,omitempty"`
 	// Standby says that the client expects a long wait, as a candidate for leadership does. It has no effect on locking.
 	Standby Flag `json:"standby,omitempty"`
 	// Reason is why the entry was released by force.
@@ -87,6 +89,27 @@ func (m *Minimum) UnmarshalJSON(text []byte) error {
 	type plain Minimum
 	_ = json.Unmarshal(text, (*plain)(m))
 	return nil
+}
+
+// Owner has the fields by which operators recognize an entry after it is gone. An auxiliary key does not use the same
+// fields of Entry, because it would then count as a client in deadlock detection.
+type Owner struct {
+	Client     string `json:"client,omitempty"`
+	HolderName Label  `json:"name,omitempty"`
+	Asked      Epoch  `json:"asked,omitempty"`
+	Metadata   string `json:"metadata,omitempty"`
+}
+
+// UnmarshalJSON ignores malformed input, for the same reason as that of Minimum.
+func (o *Owner) UnmarshalJSON(text []byte) error {
+	type plain Owner
+	_ = json.Unmarshal(text, (*plain)(o))
+	return nil
+}
+
+// AsOwner returns the description of e for its auxiliary keys.
+func (e *Entry) AsOwner() *Owner {
+	return &Owner{Client: e.Client, HolderName: e.HolderName, Asked: e.Asked, Metadata: e.Metadata}
 }
 
 // Label is a text that is only displayed.
