@@ -41,6 +41,15 @@ export function duration(ms) {
   return `${Math.floor(s / 86400)}d ${Math.floor(s / 3600) % 24}h`;
 }
 
+// A joiner is part of the spelling in three places: in an emoji, and in the two that RFC 5892 allows in domain names.
+// Anywhere else it has no effect that a reader could see.
+const emoji = /\p{RGI_Emoji_ZWJ_Sequence}|\p{RGI_Emoji_Tag_Sequence}/v;
+// The first class has the Arabic letters that join the next one. The hamza joins none.
+const betweenJoiningLetters = /(?<=[\u0620\u0626\u0628\u062A-\u062E\u0633-\u063F\u0641-\u0647\u0649\u064A\u066E\u066F\u0678-\u0687\u069A-\u06BF\u06C1\u06C2\u06CC\u06CE\u06D0\u06D1]\p{Mn}*)\u200C(?=[[\p{Script=Arabic}&&\p{Lo}]--[\u0621\u0674]])/v;
+const afterVirama = /(?<=\p{Lo}[\u094D\u09CD\u0A4D\u0ACD\u0B4D\u0BCD\u0C4D\u0CCD\u0D4D\u0DCA])[\u200C\u200D](?=\p{Lo})/v;
+const invisible = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=u\{)/v;
+const spellingOrInvisible = new RegExp(`(${emoji.source}|${betweenJoiningLetters.source}|${afterVirama.source})|${invisible.source}`, "gv");
+
 /**
  * Escapes control and invisible characters, with which one name could pass for another.
  * It also escapes a backslash that looks like the start of an escape.
@@ -48,7 +57,7 @@ export function duration(ms) {
  * @returns {string}
  */
 export function visible(text) {
-  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=u\{)/gu, escape);
+  return text.replace(spellingOrInvisible, (character, spelling) => spelling ?? escape(character));
 }
 
 /**

@@ -169,6 +169,20 @@ test("a search accepts names as the list shows them", async (t) => {
   await eventually(() => page.getByLabel("Holder", { exact: true }).inputValue(), "web\\u{9}");
 });
 
+test("joiners are escaped only if a reader cannot see their effect", async (t) => {
+  const node = await startNode(t);
+  const spelled = ["نامه\u200Cها", "می\u200Cخواهم", "👩\u200D💻", "👨🏽\u200D🚒", "ශ්\u200Dරී"];
+  const disguised = ["pay\u200Croll", "pay\u200Droll", "کار\u200Cها", "نامه\u200C", "نام\u200Dها", "نامه\u200C\u200Cها", "🔒\u200D🔑", "👩\u200D💻\u200D"];
+  await node.acquire(undefined, "holder", { keys: [...spelled, ...disguised] });
+  const page = await open(t, node);
+  const escaped = [
+    "pay\\u{200c}roll", "pay\\u{200d}roll", "کار\\u{200c}ها", "نامه\\u{200c}", "نام\\u{200d}ها", "نامه\\u{200c}\\u{200c}ها", "🔒\\u{200d}🔑", "👩\u200D💻\\u{200d}",
+  ];
+  await eventually(async () => (await rows(page, "Locks", 0)()).sort(), [...spelled, ...escaped].sort());
+  await page.getByLabel("Name prefix").fill(spelled[1]);
+  await eventually(rows(page, "Locks", 0), [spelled[1]]);
+});
+
 test("a paused console sends no lock requests", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
