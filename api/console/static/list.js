@@ -1,6 +1,6 @@
 // The searchable list of locks.
 
-import { listLocks, readablePrefixes } from "./api.js";
+import { ApiError, listLocks, readablePrefixes } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, duration, number, unescaped, visibleName } from "./format.js";
 import { badge, client, empty, resultView, table, userText } from "./parts.js";
@@ -12,6 +12,7 @@ import { currentLogin } from "./session.js";
 /** @import { Child } from "./dom.js" */
 /** @import { Result } from "./poll.js" */
 /** @import { Route } from "./route.js" */
+/** @typedef {Page & {narrowedTo?: string}} Listed narrowedTo replaced a prefix that the user may not read */
 
 const pageSize = 50;
 const typingPauseMs = 250;
@@ -39,14 +40,21 @@ const permissions = new Poller({
 
 /**
  * @param {AbortSignal} signal
- * @returns {Promise<Page>}
+ * @returns {Promise<Listed>}
  */
-function load(signal) {
+async function load(signal) {
   const { prefix, holder, sort } = currentRoute();
-  return listLocks({ prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: cursors.at(-1) ?? "" }, signal);
+  const query = { prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: cursors.at(-1) ?? "" };
+  try {
+    return await listLocks(query, signal);
+  } catch (error) {
+    if (!prefix || ApiError.from(error).kind !== "denied") throw error;
+    // The permission for a lock covers NAME/, but not the other names that start with NAME.
+    return { ...await listLocks({ ...query, prefix: `${prefix}/` }, signal), narrowedTo: `${prefix}/` };
+  }
 }
 
-/** @param {Result<Page>} result */
+/** @param {Result<Listed>} result */
 function show(result) {
   const denied = result.error?.kind === "denied";
   const [home] = permissions.result.data ?? [];
@@ -59,11 +67,15 @@ function show(result) {
 }
 
 /**
- * @param {Page} page
+ * @param {Listed} page
  * @returns {Child[]}
  */
 function pageView(page) {
-  return [page.locks.length ? locksTable(page.locks) : emptyView(), pager(page, poller.result.at)];
+  return [
+    page.narrowedTo && h("p", { class: "muted note" }, "Your permissions limit this search to ", userText(page.narrowedTo), "."),
+    page.locks.length ? locksTable(page.locks) : emptyView(page.narrowedTo ?? shown?.prefix),
+    pager(page, poller.result.at),
+  ];
 }
 
 /** @returns {Child} the links to the prefixes of a user who may not read all locks */
@@ -82,12 +94,15 @@ function deniedView() {
     data?.length ? "Choose one of your prefixes." : "Search for a prefix that your roles may read, or ask an administrator for read permission.");
 }
 
-/** @returns {HTMLElement} */
-function emptyView() {
+/**
+ * @param {string} [prefix]
+ * @returns {HTMLElement}
+ */
+function emptyView(prefix = "") {
   if (cursors.length) return empty("No more locks", "The locks on this page have been released.");
-  if (shown?.holder) return empty("No matching locks", `No lock${shown.prefix ? " with this prefix" : ""} has a holder whose name or metadata contains `, userText(shown.holder), ".");
-  const expired = h("a", { href: expiriesUrl(shown?.prefix ?? "") }, "Show recent expiries");
-  if (shown?.prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(shown.prefix), ". ", expired);
+  if (shown?.holder) return empty("No matching locks", `No lock${prefix ? " with this prefix" : ""} has a holder whose name or metadata contains `, userText(shown.holder), ".");
+  const expired = h("a", { href: expiriesUrl(prefix) }, "Show recent expiries");
+  if (prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(prefix), ". ", expired);
   return empty("No locks are held", "A lock appears here while it has a holder or a waiter. ", expired);
 }
 

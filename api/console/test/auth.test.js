@@ -121,6 +121,22 @@ test("a user lands on a readable prefix, and inherits nothing from the previous 
   }
 });
 
+test("a user who may read one lock finds it by its name", async (t) => {
+  const node = await startNode(t, "--bcrypt-cost", "4");
+  await node.enableAuth({ cron: ["jobs/nightly/"] });
+  for (const name of ["jobs/nightly", "jobs/nightly-2"]) await node.acquire(name, `holder of ${name}`);
+  const page = await open(t, node);
+  await logIn(page, "cron");
+  await eventually(rows(page, "Locks", 0), ["jobs/nightly"]);
+  await page.getByLabel("Name prefix").fill("jobs/");
+  await see(page, "You may not list the locks with this prefix");
+  await page.getByLabel("Name prefix").fill("jobs/nightly");
+  await see(page, "Your permissions limit this search to jobs/nightly/.");
+  await eventually(rows(page, "Locks", 0), ["jobs/nightly"]);
+  await page.getByRole("link", { name: "jobs/nightly", exact: true }).click();
+  await eventually(clients(page, "holders"), ["holder of jobs/nightly"]);
+});
+
 test("the login says that the cluster has no quorum", async (t) => {
   const [n1, n2] = await startCluster(t, 2, "--bcrypt-cost", "4");
   await n1.enableAuth();
