@@ -78,17 +78,26 @@ function plot({ title, format, scale, series }, intervals) {
   const { ticks, height } = scale(highest);
   /** @type {(value: number | undefined) => string} */
   const label = (value) => (value === undefined ? "–" : format(value));
+  /** @type {(time: number) => string} */
+  const x = (time) => `${(100 * (time - first.from)) / (last.to - first.from)}%`;
   /** @type {(time: number, value: number | undefined) => string} */
-  const point = (time, value) => `${(100 * (time - first.from)) / (last.to - first.from)}% ${100 - 100 * height(value ?? 0)}%`;
+  const point = (time, value) => `${x(time)} ${100 - 100 * height(value ?? 0)}%`;
   const areas = series.map(({ color, value }) => {
     const outline = intervals.flatMap((i) => [point(i.from, 0), point(i.from, value(i)), point(i.to, value(i)), point(i.to, 0)]);
     return h("div", { style: `background: var(${color}); clip-path: polygon(${outline.join()})` });
+  });
+  const marks = intervals.flatMap(({ from, to }, i) => {
+    const value = highest[i] ?? 0;
+    return value > Math.max(...ticks) ? [h("span", { class: "clipped", style: `left: ${x((from + to) / 2)}`, title: format(value) }, "▲")] : [];
   });
   return h("section", { "aria-label": title },
     h("div", { class: "title" },
       h("h3", {}, title, peak ? ` · peak ${format(peak)}` : " · no requests"),
       ...series.map(({ name, color, value }) => h("span", { class: "series", style: `border-color: var(${color})` }, `${name} ${label(value(last))}`))),
     h("div", { class: "plot", role: "img", "aria-label": `${title} over ${duration(last.to - first.from)}` },
-      ...areas, h("div", { class: "axis" }, ...ticks.map((tick) => h("div", {}, h("span", {}, format(tick)))))),
-    h("div", { class: "title muted times" }, ...[first.from, last.to].map((time) => h("span", {}, new Date(time).toLocaleTimeString()))));
+      ...areas, ...marks, h("div", { class: "axis" }, ...ticks.map((tick) => h("div", {}, h("span", {}, format(tick)))))),
+    h("div", { class: "title muted times" },
+      h("span", {}, new Date(first.from).toLocaleTimeString()),
+      marks.length > 0 && h("span", {}, "▲ exceeds the scale"),
+      h("span", {}, new Date(last.to).toLocaleTimeString())));
 }

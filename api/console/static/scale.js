@@ -8,8 +8,9 @@
 
 /** A scale always covers this many of the newest samples, which is about a minute. */
 const recentSamples = 20;
-/** It also covers this share of all samples, so only a short spike is ever clipped. */
+/** It also covers this share of all samples, and any level that lasted for plateauSamples. So only a short spike is clipped. */
 const coveredShare = 0.9;
+const plateauSamples = 3;
 
 /**
  * @param {number[]} values oldest first
@@ -17,7 +18,8 @@ const coveredShare = 0.9;
  */
 function reach(values) {
   const usual = [...values].sort((a, b) => a - b)[Math.floor(coveredShare * (values.length - 1))] ?? 0;
-  return Math.max(usual, ...values.slice(-recentSamples));
+  const plateaus = values.slice(plateauSamples - 1).map((_, i) => Math.min(...values.slice(i, i + plateauSamples)));
+  return Math.max(usual, ...plateaus, ...values.slice(-recentSamples));
 }
 
 /**

@@ -14,15 +14,17 @@ function newestHeight(plot) {
   });
 }
 
-test("the plots have axes, and their scales recover from a failover", async (t) => {
+const axis = (plot) => plot.locator(".axis span").allTextContents();
+
+/** Opens the plots on a fake clock. Each sample of the metrics adds the fast and slow requests that nextSample returns. */
+async function openPlots(t, nextSample) {
   const node = await startNode(t);
   const page = await open(t, node);
   const counts = { fast: 0, slow: 0 };
-  let next = { fast: 30, slow: 0 };
   await page.route("**/metrics", (route) => {
-    counts.fast += next.fast;
-    counts.slow += next.slow;
-    next = { fast: 30, slow: 0 };
+    const { fast, slow } = nextSample();
+    counts.fast += fast;
+    counts.slow += slow;
     const all = counts.fast + counts.slow;
     return route.fulfill({
       body: [[0.001, 0], [0.002, counts.fast], [4.096, counts.fast], [8.192, all], ["+Inf", all]]
@@ -33,16 +35,21 @@ test("the plots have axes, and their scales recover from a failover", async (t) 
   await page.goto(`${node.url}/ui/#/cluster`);
   await page.reload();
   const [rate, latency] = ["Rate", "Latency"].map((name) => page.getByRole("region", { name, exact: true }));
-  const axis = (plot) => plot.locator(".axis span").allTextContents();
   /** Takes samples until a condition holds. */
   const sampleUntil = (read, expected) => eventually(async () => {
     await page.clock.fastForward(3000);
     return read();
   }, expected);
+  return { page, rate, latency, sampleUntil };
+}
+
+test("the plots have axes, and their scales recover from a failover", async (t) => {
+  const queued = [];
+  const { page, rate, latency, sampleUntil } = await openPlots(t, () => queued.shift() ?? { fast: 30, slow: 0 });
   await sampleUntil(() => latency.count(), 1);
   assert.deepEqual(await axis(latency), ["0.1 ms", "1 ms", "10 ms"]);
 
-  next = { fast: 0, slow: 30_000 };
+  queued.push({ fast: 0, slow: 30_000 });
   await sampleUntil(async () => /peak 8.*p99 2 ms/.test(await latency.textContent()), true);
   assert.deepEqual(await axis(latency), ["0.1 ms", "1 ms", "10 ms", "100 ms", "1 s", "10 s"]);
   await latency.scrollIntoViewIfNeeded();
@@ -52,6 +59,21 @@ test("the plots have axes, and their scales recover from a failover", async (t) 
   await sampleUntil(() => axis(latency), ["0.1 ms", "1 ms", "10 ms"]);
   await see(latency, /peak 8.2 s/);
   assert.ok(parseFloat((await axis(rate)).at(-1).replace(",", "")) < 500, "the burst still sets the scale");
+  for (const plot of [rate, latency]) {
+    await see(plot, "▲ exceeds the scale");
+    assert.equal(await plot.locator(".clipped").count(), 1);
+  }
+});
+
+test("the rate's scale covers a short plateau, however old it is", async (t) => {
+  let samples = 0;
+  const { rate, sampleUntil } = await openPlots(t, () => {
+    samples++;
+    return { fast: samples > 5 && samples <= 9 ? 870 : 30, slow: 0 };
+  });
+  await sampleUntil(async () => samples > 60, true);
+  const top = parseFloat((await axis(rate)).at(-1));
+  assert.ok(top >= 100, `the scale ends at ${top}/s`);
 });
 
 test("requests that the node refuses to the console are not plotted as failures", async (t) => {
