@@ -1,17 +1,19 @@
-// Shows the findings of the server's check. The console only decides whether they are still current.
+// Summarizes the server's check. The console only decides whether its result is still current.
 
-import { h } from "./dom.js";
 import { count, visible } from "./format.js";
-import { badge, notice } from "./parts.js";
+import { badge } from "./parts.js";
 
-/** @import { Check, Finding, Status } from "./api.js" */
-/** @import { Child } from "./dom.js" */
+/** @import { ApiError, Check, Status } from "./api.js" */
 /** @import { Tone } from "./parts.js" */
 /** @import { Result } from "./poll.js" */
-/** @typedef {Result<Check> & {leaderless?: boolean}} Health leaderless is set if the check does not know yet that the node has no leader */
-
-// Outside the cluster page, more problems would push the content off the screen.
-const briefProblems = 3;
+/**
+ * @typedef {object} Health
+ * @property {Check} [data] the latest result, if it still describes the cluster
+ * @property {Result<Check>} latest the latest result in any case
+ * @property {ApiError} [error]
+ * @property {boolean} [overdue]
+ * @property {boolean} [leaderless] set if the check does not know yet that the node has no leader
+ */
 
 /**
  * Combines the check with the node's status, so that an outdated result does not pass for the present health.
@@ -21,12 +23,12 @@ const briefProblems = 3;
  * @returns {Health}
  */
 export function currentHealth(check, node) {
-  if (node.error?.kind === "unreachable") return { error: node.error };
+  if (node.error?.kind === "unreachable") return { latest: check, error: node.error };
   const data = check.error ? undefined : check.data;
   const leaderless = Boolean(node.data && !node.error && !node.data.status.leader && !data?.stale);
   const overdue = leaderless || check.overdue || node.overdue;
   // Problems stay until a newer check clears them.
-  return { data: overdue && data?.ok ? undefined : data, error: check.error, overdue, leaderless };
+  return { data: overdue && data?.ok ? undefined : data, latest: check, error: check.error, overdue, leaderless };
 }
 
 /**

@@ -45,7 +45,7 @@ export function overview(data, check) {
       tile("Health", h("span", { class: `tone-${tone}` }, title), detail),
       quotaTile(data.status),
       alarmsTile(data),
-      backupTile(check.data)),
+      backupTile(check.latest.data)),
     h("section", { class: "card" }, h("h2", {}, "Members"), membersTable(data, check)),
   ];
 }
@@ -99,20 +99,23 @@ function backupTile(check) {
 /**
  * @param {Member} member
  * @param {CheckedMember | undefined} checked
+ * @param {boolean} current whether the check's result still describes the cluster
  * @returns {HTMLElement}
  */
-function memberState(member, checked) {
-  if (checked?.responded) return badge("good", "Reachable");
+function memberState(member, checked, current) {
+  if (checked?.responded) return badge(current ? "good" : "plain", "Reachable");
   if (!member.name) return badge("warn", "Not started");
   return checked ? badge("bad", "Unreachable") : badge("plain", "Unknown");
 }
 
 /**
+ * Shows the members as of the latest check. During an outage each check is slow, so a pending one must not blank them.
  * @param {Overview} data
  * @param {Health} health
  * @returns {HTMLElement}
  */
-function membersTable({ status, members }, { data: check, overdue }) {
+function membersTable({ status, members }, { data, leaderless, latest: { data: check, at } }) {
+  const current = Boolean(data) && !leaderless;
   const columns = [
     { title: "Name" }, { title: "State" }, { title: "Role" }, { title: "Zone" }, { title: "Version" }, { title: "Free space", class: "number" },
     { title: "ID", class: "mono" }, { title: "Client URLs", class: "mono" },
@@ -123,7 +126,7 @@ function membersTable({ status, members }, { data: check, overdue }) {
       key: member.ID,
       cells: [
         h("span", {}, userText(member.name ?? "–"), member.ID === status.header.member_id && h("span", { class: "muted" }, " (this node)")),
-        memberState(member, overdue ? undefined : checked),
+        memberState(member, checked, current),
         member.ID === status.leader ? "Leader" : member.isLearner ? "Learner" : "Voter",
         userText(checked?.zone ?? "–"),
         userText(checked?.version ?? "–"),
@@ -132,5 +135,5 @@ function membersTable({ status, members }, { data: check, overdue }) {
         userText(member.clientURLs?.join(", ") ?? "–"),
       ],
     };
-  })));
+  })), at && h("p", { class: "footer muted" }, `The states are from the check at ${at.toLocaleTimeString()}`, current ? "." : ", and may be outdated."));
 }

@@ -37,7 +37,8 @@ test("over TLS behind a proxy, a lost quorum and a frozen or stopped node are vi
     await n2.kill();
     await eventually(health(cluster), "No leader");
     await see(cluster.locator("#banners"), "no leader");
-    assert.deepEqual(await rows(cluster, "Members", 1)(), ["Unknown", "Unknown"]);
+    await see(cluster, /The states are from the check at .*, and may be outdated/);
+    assert.equal(await cluster.getByRole("table", { name: "Members" }).locator(".good").count(), 0);
     await eventually(health(locks), "No leader");
     resume();
     await n2.launch();
@@ -83,4 +84,25 @@ test("an overdue check does not pass for health, and a tab that returns marks it
   await page.clock.resume();
   await see(page, /^Healthy/);
   await eventually(() => page.locator(".outdated").count(), 0);
+});
+
+test("the members keep their states while a check is slow or fails", async (t) => {
+  const [n1, , n3] = await startCluster(t, 3);
+  const page = await open(t, n1, "#/cluster");
+  await page.clock.install();
+  await n3.kill();
+  const states = rows(page, "Members", 1);
+  const duringOutage = ["Reachable", "Reachable", "Unreachable"];
+  await eventually(states, duringOutage);
+
+  let fail;
+  const failing = new Promise((resolve) => (fail = resolve));
+  await page.route("**/api/v1/check", (route) => failing.then(() => route.fulfill({ status: 503, body: "timed out" })));
+  await page.waitForRequest("**/api/v1/check");
+  await page.clock.fastForward(20_000);
+  assert.deepEqual(await states(), duringOutage);
+
+  fail();
+  await see(page, /The states are from the check at .*, and may be outdated/);
+  assert.deepEqual(await states(), duringOutage);
 });
