@@ -36,6 +36,7 @@ type consoleRemedyJSON struct {
 	Page   string `json:"page,omitempty"`
 	Prefix string `json:"prefix,omitempty"`
 	Lock   string `json:"lock,omitempty"`
+	Node   string `json:"node,omitempty"`
 }
 
 var consolePages = map[latchkeyv1.ConsoleRemedy_Page]string{
@@ -107,7 +108,7 @@ func findingsOf(findings []*latchkeyv1.Finding) []findingJSON {
 	for i, f := range findings {
 		list[i] = findingJSON{Text: f.GetText(), Remedy: f.GetRemedy()}
 		if c := f.GetConsole(); c != nil {
-			list[i].Console = &consoleRemedyJSON{Text: c.GetText(), Page: consolePages[c.GetPage()], Prefix: c.GetPrefix(), Lock: c.GetLock()}
+			list[i].Console = &consoleRemedyJSON{Text: c.GetText(), Page: consolePages[c.GetPage()], Prefix: c.GetPrefix(), Lock: c.GetLock(), Node: c.GetNode()}
 		}
 	}
 	return list

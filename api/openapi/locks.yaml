@@ -577,6 +577,7 @@ components:
         page: {type: string, enum: [locks, expiries, shards, load, usage], description: Omitted if no page helps.}
         prefix: {type: string, description: Limits the locks or the expiries to the names that start with it.}
         lock: {type: string, description: The name of the lock to open.}
+        node: {type: string, description: 'The member whose console has the page, if the page describes only one node.'}
     CheckedMember:
       type: object
       description: version and free_bytes are omitted if the member did not report them.

@@ -50,7 +50,8 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {{name: string, limit: number, used: number, waiting: number, refusals: number, heaviest: BudgetClient[]}} Budget */
 /** @typedef {{rows: {name_base64: string, count: number, bytes: number}[], count: number, bytes: number, estimated: boolean}} Ranking */
 /** @typedef {{live: Ranking, history: Ranking, writes: Ranking, users: Ranking, window_seconds: number, warnings: string[]}} Usage */
-/** @typedef {{text: string, remedy: string}} Finding */
+/** @typedef {{text: string, page?: string, prefix?: string, lock?: string, node?: string}} ConsoleRemedy */
+/** @typedef {{text: string, remedy: string, console?: ConsoleRemedy}} Finding */
 /** @typedef {{member_id: string, zone?: string, responded: boolean, version?: string, free_bytes?: number}} CheckedMember */
 /** @typedef {{ok: boolean, node: string, stale: boolean, problems: Finding[], warnings: Finding[], members: CheckedMember[], backups_scheduled: boolean, backup_age_seconds?: number}} Check */
 /** @typedef {"login" | "denied" | "unavailable" | "unreachable" | "other"} Failure */

@@ -86,6 +86,19 @@ export function unescaped(text) {
   return text.replace(/\\u\{([0-9a-fA-F]{1,5})\}/g, (_, hex) => String.fromCodePoint(parseInt(hex, 16)));
 }
 
+/** @type {Record<string, string>} */
+const goEscapes = { a: "\x07", b: "\b", f: "\f", n: "\n", r: "\r", t: "\t", v: "\v", '"': '"', "\\": "\\" };
+
+/**
+ * Decodes the escapes of Go's strconv.Quote, except those of bytes that are not UTF-8.
+ * @param {string} text without its quotes
+ * @returns {string}
+ */
+export function unquoted(text) {
+  return text.replace(/\\(x[0-7][\da-f]|u[\da-f]{4}|U00(?:0[\da-f]|10)[\da-f]{4}|[abfnrtv"\\])/g,
+    (_, code) => goEscapes[code] ?? String.fromCodePoint(parseInt(code.slice(1), 16)));
+}
+
 /**
  * Formats a key that is not UTF-8.
  * @param {string} base64

@@ -55,25 +55,3 @@ export function healthBadge(health) {
   const { tone, title } = headline(health);
   return badge(tone, title);
 }
-
-/**
- * @param {Tone} tone
- * @param {string} label
- * @param {Finding} finding
- * @returns {HTMLElement}
- */
-function findingView(tone, label, { text, remedy }) {
-  return notice(tone, `${label}: ${visible(text)}`, h("p", {}, `Remedy: ${visible(remedy)}`));
-}
-
-/**
- * @param {Check} check
- * @param {boolean} all whether to show every finding, or only the first problems
- * @returns {Child[]}
- */
-export function findings({ problems, warnings }, all) {
-  const views = problems.map((problem) => findingView("bad", "Problem", problem));
-  if (all) return [...views, ...warnings.map((warning) => findingView("warn", "Warning", warning))];
-  const omitted = problems.length - briefProblems;
-  return [...views.slice(0, briefProblems), omitted > 0 && notice("bad", `${count(omitted, "more problem")}.`, "The Cluster page lists all findings.")];
-}

@@ -2,10 +2,11 @@
 
 import { getCheck } from "./api.js";
 import { showBudgets } from "./budgets.js";
-import { byId, render } from "./dom.js";
+import { byId, h, render } from "./dom.js";
 import { showExpiries } from "./expiries.js";
+import { findings } from "./findings.js";
 import { visibleName } from "./format.js";
-import { currentHealth, findings, healthBadge } from "./health.js";
+import { currentHealth, healthBadge } from "./health.js";
 import { focusList, focusSearch, showList } from "./list.js";
 import { showLock } from "./lock.js";
 import { askForLogin } from "./login.js";
@@ -14,9 +15,9 @@ import { notice, resultView, userText } from "./parts.js";
 import { plots } from "./plots.js";
 import { hurry, Poller, setPaused } from "./poll.js";
 import { closeRelease } from "./release.js";
-import { claimRoute, currentRoute, locksUrl, resetRoute } from "./route.js";
+import { claimRoute, currentRoute, locksUrl, resetRoute, shardsUrl } from "./route.js";
 import { currentLogin, endSession, forgetLogin, sessionEvents } from "./session.js";
-import { showShards } from "./shards.js";
+import { focusShards, showShards } from "./shards.js";
 import { resetUsage, showUsage } from "./usage.js";
 
 /** @import { Route } from "./route.js" */
@@ -49,10 +50,10 @@ function showStatus() {
 
 function showHealth() {
   const health = currentHealth(check.result, status.result);
-  render(byId("health", HTMLElement), healthBadge(health));
+  render(byId("health", HTMLElement), h("a", { href: "#/cluster" }, healthBadge(health)));
   render(byId("banners", HTMLElement),
     ...(!health.data || health.leaderless ? statusErrors(status.result) : []),
-    ...(health.data ? findings(health.data, shown?.page === "cluster") : []),
+    ...(health.data ? findings(health.data, shown?.page, status.result.data) : []),
     paused && notice("warn", "Updates are paused.", "Locks, expiries, shards and budgets may have changed since they were loaded."));
   render(byId("overview", HTMLElement), ...resultView(status.result, (data) => overview(data, health)));
 }
@@ -78,6 +79,7 @@ function show(route) {
   showUsage(route?.page === "usage" ? route.under : undefined);
   if (locks && !locks.lock && before?.lock) focusList(before.lock);
   if (route && leftPage) focusPage(route);
+  if (location.hash === shardsUrl) focusShards();
   document.title = `${visibleName(locks?.lock ?? "") || (route ? titles[route.page] : "Log in")} · Latchkey`;
 }
 

@@ -5,6 +5,8 @@
 /** @type {Route["page"][]} */
 const pages = ["locks", "expiries", "cluster", "load", "usage"];
 
+export const shardsUrl = "#/cluster?section=shards";
+
 /** @returns {Route} */
 export function currentRoute() {
   const [path, ...query] = location.hash.split("?");

@@ -123,3 +123,9 @@ export function showShards(wanted) {
   if (running) poller.start();
   else poller.stop();
 }
+
+export function focusShards() {
+  const title = byId("shards-title", HTMLElement);
+  title.focus();
+  title.scrollIntoView();
+}

@@ -11,12 +11,13 @@ import { eventually, startCluster, startNode } from "./server.js";
 async function agree(page, node, healthy, pattern = /^/) {
   await eventually(async () => {
     const { ok, problems, warnings } = await node.check();
-    const lines = (label, findings) => findings.map(({ text, remedy }) => `${label}: ${text} Remedy: ${remedy}`);
+    const lines = (label, findings) => findings.map(({ text, remedy, console: own }) => `${label}: ${text} Remedy: ${own?.text ?? remedy}`);
     const expected = [...lines("Problem", problems), ...lines("Warning", warnings)];
     assert.equal(ok, healthy, expected.join("\n"));
     assert.match(expected.join("\n"), pattern);
     assert.match(await page.locator("#health").textContent(), ok ? /^Healthy/ : /^Not healthy$/);
-    assert.deepEqual(await page.locator("#banners .notice").allTextContents(), expected);
+    const banners = await page.locator("#banners .notice").allTextContents();
+    assert.deepEqual(banners.map((banner) => banner.replace(/\. Show the \w+$/, "")), expected);
   }, undefined);
 }
 

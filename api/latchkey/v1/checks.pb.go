@@ -435,7 +435,9 @@ type ConsoleRemedy struct {
 	// prefix limits the locks or the expiries to the names that start with it.
 	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// lock is the name of the lock to open on the page of the locks.
-	Lock          string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	Lock string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	// node is the name of the member whose console has the page, if the page describes only one node.
+	Node          string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,6 +500,13 @@ func (x *ConsoleRemedy) GetLock() string {
 	return ""
 }
 
+func (x *ConsoleRemedy) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
 var File_latchkey_v1_checks_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_checks_proto_rawDesc = "" +
@@ -533,12 +542,13 @@ const file_latchkey_v1_checks_proto_rawDesc = "" +
 	"\x06remedy\x18\x02 \x01(\tR\x06remedy\x12\x16\n" +
 	"\x06shards\x18\x03 \x03(\x04R\x06shards\x12\x14\n" +
 	"\x05nodes\x18\x04 \x03(\tR\x05nodes\x124\n" +
-	"\aconsole\x18\x05 \x01(\v2\x1a.latchkey.v1.ConsoleRemedyR\aconsole\"\xf5\x01\n" +
+	"\aconsole\x18\x05 \x01(\v2\x1a.latchkey.v1.ConsoleRemedyR\aconsole\"\x89\x02\n" +
 	"\rConsoleRemedy\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x123\n" +
 	"\x04page\x18\x02 \x01(\x0e2\x1f.latchkey.v1.ConsoleRemedy.PageR\x04page\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\tR\x06prefix\x12\x12\n" +
-	"\x04lock\x18\x04 \x01(\tR\x04lock\"o\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\"o\n" +
 	"\x04Page\x12\x14\n" +
 	"\x10PAGE_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

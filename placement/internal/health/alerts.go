@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/diskspace"
 	"github.com/latchkey-db/latchkey/internal/base/natural"
 	"github.com/latchkey-db/latchkey/placement/vitals"
@@ -40,7 +41,7 @@ func (c *checking) checkAlerts() {
 	}
 	if leaderChanges >= manyLeaderChanges {
 		c.warnings.add(fmt.Sprintf("the system shard's leader changed %.0f times in the last 15 minutes", leaderChanges),
-			"unless nodes were restarted, check the network, the disks and --election-timeout")
+			"unless nodes were restarted, check the network, the disks and the server setting --election-timeout")
 	}
 	if c.sum(vitals.OutOfSpace).Value > 0 {
 		c.problems.add("shards reject puts and acquires, because they have no quorum with enough disk space", "free or add disk space; writes then resume")
@@ -53,15 +54,18 @@ func (c *checking) checkAlerts() {
 
 func (c *checking) checkStorage(name string, r vitals.Report) {
 	if size, quota := r.Sum(vitals.Size).Value, r.Sum(vitals.Quota).Value; quota > 0 && size > quotaShare*quota {
-		c.problems.add(fmt.Sprintf("%s uses %.0f%% of its quota", name, 100*size/quota),
-			"find the cause with latchkey usage; compact the history, delete keys or raise --quota-backend-bytes before writes stop", name)
+		const remedy = "compact the history, delete keys or raise the server setting --quota-backend-bytes before writes stop"
+		c.problems.addLinked(fmt.Sprintf("%s uses %.0f%% of its quota", name, 100*size/quota),
+			"find the cause with latchkey usage; "+remedy, onUsagePage("find the cause; "+remedy), name)
 	}
 	if size, quota := r.Sum(vitals.ProjectedSize).Value, r.Sum(vitals.Quota).Value; quota > 0 && size > quota {
-		c.warnings.add(fmt.Sprintf("at the recent write rate, the retention of %s needs %.0f%% of its quota", name, 100*size/quota),
-			"find the writer with latchkey usage; pass --compact-near-quota, shorten --auto-compaction-retention or raise --quota-backend-bytes before writes stop", name)
+		const remedy = "before writes stop, change a server setting: enable --compact-near-quota, shorten --auto-compaction-retention or raise --quota-backend-bytes"
+		c.warnings.addLinked(fmt.Sprintf("at the recent write rate, the retention of %s needs %.0f%% of its quota", name, 100*size/quota),
+			"find the writer with latchkey usage; "+remedy, onUsagePage("find the writer; "+remedy), name)
 	}
 	if age := r.Sum(vitals.OldestTransaction).Value; age > stuckTransaction.Seconds() {
-		c.problems.add(fmt.Sprintf("a cross-shard transaction has blocked keys on %s for %v", name, seconds(age)), "make sure that every shard has a leader", name)
+		const remedy = "make sure that every shard has a leader"
+		c.problems.addLinked(fmt.Sprintf("a cross-shard transaction has blocked keys on %s for %v", name, seconds(age)), remedy, onShardsPage(remedy), name)
 	}
 	if r.Sum(vitals.RecentRepairs).Value > 0 {
 		c.warnings.add(name+" has replaced damaged data in the last 24 hours", "check its disk and memory", name)
@@ -106,14 +110,15 @@ func (c *checking) checkConnections(id uint64, r vitals.Report) {
 
 func (c *checking) checkBudgets(name string, r vitals.Report) {
 	const remedy = "if this lasts, find the heaviest clients in the node's console (see docs/operate/overload.md)"
+	console := &latchkeyv1.ConsoleRemedy{Text: "if this lasts, find the heaviest clients", Page: latchkeyv1.ConsoleRemedy_PAGE_LOAD, Node: name}
 	for _, budget := range labels(r, vitals.BudgetRefusals) {
 		if r.Series[vitals.BudgetRefusals][budget].Increase > 0 {
-			c.warnings.add(fmt.Sprintf("the %s budget of %s refused clients in the last 2 minutes", budget, name), remedy, name)
+			c.warnings.addLinked(fmt.Sprintf("the %s budget of %s refused clients in the last 2 minutes", budget, name), remedy, console, name)
 		}
 	}
 	for _, budget := range labels(r, vitals.BudgetWaiting) {
 		if r.Series[vitals.BudgetWaiting][budget].Mean >= 1 {
-			c.warnings.add(fmt.Sprintf("clients waited for the %s budget of %s in the last 2 minutes", budget, name), remedy, name)
+			c.warnings.addLinked(fmt.Sprintf("clients waited for the %s budget of %s in the last 2 minutes", budget, name), remedy, console, name)
 		}
 	}
 }
@@ -140,14 +145,14 @@ func (c *checking) checkBackups() {
 	}
 	text, overdue := "the cluster has no verified backup", observed
 	if age < vitals.Infinite {
-		text, overdue = fmt.Sprintf("the newest verified backup is %v old, more than twice --backup-interval", seconds(age)), seconds(age-2*interval)
+		text, overdue = fmt.Sprintf("the newest verified backup is %v old, more than twice the backup interval", seconds(age)), seconds(age-2*interval)
 	}
 	names := namesOf(c.State, leaders)
 	if failures == 0 && overdue < backupGrace {
 		c.warnings.add(text, "wait for "+list(names)+" to finish one", names...)
 		return
 	}
-	c.problems.add(text, "check the log and the --backup-url of "+list(names), names...)
+	c.problems.add(text, "check the log and the server setting --backup-url of "+list(names), names...)
 }
 
 // sum returns a metric's sum over the nodes that responded.

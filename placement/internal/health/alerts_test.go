@@ -1,9 +1,11 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -168,6 +170,31 @@ func TestEveryAlertHasAFinding(t *testing.T) {
 		}
 		if !strings.Contains(found, c.finding) {
 			t.Errorf("%s (%s): want %q, got %v", rule.Alert, rule.Labels.Severity, c.finding, got)
+		}
+	}
+}
+
+func TestRemediesSuitTheConsole(t *testing.T) {
+	hasPage, flag := regexp.MustCompile(`latchkey (usage|locks|shard list)|--endpoints`), regexp.MustCompile(` --(\w+-)+\w+`)
+	causes := []func(Survey){func(s Survey) { s.State.Reshard.Running = true }, leaderless(1, 1)}
+	for _, c := range alertCases {
+		causes = append(causes, c.cause)
+	}
+	for p := range unmet {
+		causes = append(causes, fails(p))
+	}
+	for _, cause := range causes {
+		s := nearlyAlerting()
+		cause(s)
+		got := Check(s, nil)
+		for _, f := range slices.Concat(got.GetProblems(), got.GetWarnings()) {
+			remedy := cmp.Or(f.GetConsole().GetText(), f.GetRemedy())
+			if hasPage.MatchString(remedy) {
+				t.Errorf("%q names a command instead of a page", remedy)
+			}
+			if flag.MatchString(remedy) && !strings.Contains(remedy, "server setting") && !strings.Contains(remedy, "run latchkey") {
+				t.Errorf("%q does not say where its flag belongs", remedy)
+			}
 		}
 	}
 }

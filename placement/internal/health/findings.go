@@ -24,6 +24,14 @@ func (f *findings) addLinked(text, remedy string, console *latchkeyv1.ConsoleRem
 	*f = append(*f, &latchkeyv1.Finding{Text: text, Remedy: remedy, Console: console, Nodes: nodes})
 }
 
+func onUsagePage(text string) *latchkeyv1.ConsoleRemedy {
+	return &latchkeyv1.ConsoleRemedy{Text: text, Page: latchkeyv1.ConsoleRemedy_PAGE_USAGE}
+}
+
+func onShardsPage(text string) *latchkeyv1.ConsoleRemedy {
+	return &latchkeyv1.ConsoleRemedy{Text: text, Page: latchkeyv1.ConsoleRemedy_PAGE_SHARDS}
+}
+
 func (f *findings) addShard(shard uint64, text, remedy string, nodes []string) {
 	i := slices.IndexFunc(*f, func(x *latchkeyv1.Finding) bool {
 		return x.GetText() == text && x.GetRemedy() == remedy && slices.Equal(x.GetNodes(), nodes)

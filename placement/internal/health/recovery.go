@@ -14,15 +14,15 @@ var unmet = map[vitals.Precondition]struct {
 	problem             bool
 	consequence, remedy string
 }{
-	vitals.Token:        {true, "would be unable to rejoin if it lost its data", "add --change-cluster-token on each member to switch to a new token, or restart this node with the cluster's token; its log says if the cluster has the public default"},
-	vitals.TokenChange:  {true, "has not finished changing the cluster token", "restart each member with the same new token and --change-cluster-token, and remove lost members; until then the old token may be valid"},
+	vitals.Token:        {true, "would be unable to rejoin if it lost its data", "add the server setting --change-cluster-token on each member to switch to a new token, or restart this node with the cluster's token; its log says if the cluster has the public default"},
+	vitals.TokenChange:  {true, "has not finished changing the cluster token", "restart each member with the same new token and the server setting --change-cluster-token, and remove lost members; until then the old token may be valid"},
 	vitals.PublicToken:  {true, "is open to strangers", "start, upgrade or remove that member; the members then agree on a random secret"},
 	vitals.ClientTLS:    {true, "ignores a changed TLS file for clients, and could not restart with it", "fix the file"},
 	vitals.PeerTLS:      {true, "ignores a changed TLS file for peers, and could not restart with it", "fix the file"},
 	vitals.PeerList:     {false, "might wait or create a second cluster if it lost its data", "restart it with a list of exactly the members"},
 	vitals.Admission:    {false, "would not be admitted if it lost its data", "finish the upgrade, or run latchkey member allow"},
 	vitals.Repair:       {false, "could not repair itself", "fix the cause, or be ready to replace the node by hand"},
-	vitals.Destination:  {true, "cannot read its backups", "check its --backup-url, credentials and network"},
+	vitals.Destination:  {true, "cannot read its backups", "check its credentials, its network and the server setting --backup-url"},
 	vitals.RecentBackup: {true, "could not restore a recent backup", "make sure that backups succeed, and that all nodes share one destination"},
 	vitals.Selection:    {true, "would not restore this cluster", "give each cluster its own destination"},
 	vitals.Clock:        {true, "would not restore the newest backup", "synchronize the clocks"},
@@ -68,15 +68,15 @@ func (c *checking) checkRecoverySettings() {
 		}
 		slices.Sort(groups)
 		if len(groups) > 1 {
-			c.warnings.add(strings.Join(groups, " and ")+" differ in "+setting.text, "give all nodes the same setting", namesOf(c.State, all)...)
+			c.warnings.add(strings.Join(groups, " and ")+" differ in "+setting.text, "give all nodes the same server setting", namesOf(c.State, all)...)
 		}
 	}
 }
 
 func (c *checking) checkRestore() {
 	if c.sum(vitals.RollbackDetected).Value > 0 {
-		c.problems.add("this cluster has returned to older data, such as a disk snapshot: --backup-url has backups with writes that it lacks",
-			"finalize any held upgrade, decide which data to keep (see docs/operate/disasters.md), and only then move those backups out of --backup-url")
+		c.problems.add("this cluster has returned to older data, such as a disk snapshot: the backup destination has backups with writes that it lacks",
+			"finalize any held upgrade, decide which data to keep (see docs/operate/disasters.md), and only then move those backups out of the destination")
 	}
 	if age := c.least(vitals.RestoreAge); age < restoreNotice.Seconds() {
 		c.warnings.add(fmt.Sprintf("the cluster restored a backup automatically %v ago, and lost all writes after that backup", seconds(age)),
