@@ -103,7 +103,7 @@ function errorOf(status, body) {
   if (status === 401 || /^etcdserver: (user name is empty|revision of auth store is old)$/.test(message)) {
     return new ApiError("login", status, message);
   }
-  if (message === "etcdserver: permission denied") return new ApiError("denied", status, message);
+  if (message.startsWith("etcdserver: permission denied")) return new ApiError("denied", status, message);
   return new ApiError(status === 503 ? "unavailable" : "other", status, message);
 }
 

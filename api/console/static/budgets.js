@@ -3,7 +3,7 @@
 import { listBudgets } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { bytes, number } from "./format.js";
-import { badge, empty, resultView, table, userText } from "./parts.js";
+import { badge, needsAllKeys, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 
 /** @import { Budget, BudgetClient } from "./api.js" */
@@ -23,7 +23,7 @@ let running = false;
 /** @param {Result<{budgets: Budget[]}>} result */
 function show(result) {
   if (result.error?.kind === "denied") {
-    render(root, empty("Budgets need the root role", "Log in as a user with that role to see this node's load and its heaviest clients."));
+    render(root, needsAllKeys("the load"));
     return;
   }
   render(root, ...resultView(result, ({ budgets }) => [

@@ -37,7 +37,7 @@ export function currentHealth(check, node) {
  */
 export function headline({ data, error, overdue, leaderless }) {
   if (leaderless) return { tone: "bad", title: "No leader", detail: "An election is running, or this node cannot reach a quorum" };
-  if (error?.kind === "denied") return { tone: "plain", title: "Health not checked", detail: "The check needs the root role" };
+  if (error?.kind === "denied") return { tone: "plain", title: "Health not checked", detail: "The check needs read permission for all keys" };
   if (error) return { tone: "bad", title: error.kind === "unreachable" ? "Node unreachable" : "Health unknown", detail: error.message };
   if (!data && overdue) return { tone: "warn", title: "Health unknown", detail: "The check is taking longer than usual" };
   if (!data) return { tone: "plain", title: "Checking…", detail: "Waiting for the members" };

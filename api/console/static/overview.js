@@ -13,7 +13,7 @@ import { badge, notice, table, userText } from "./parts.js";
 /** @typedef {{status: Status, alarms: Alarm[], members: Member[]}} Overview */
 
 /**
- * These requests need neither a quorum nor the root role.
+ * These requests need neither a quorum nor a permission.
  * @param {AbortSignal} signal
  * @returns {Promise<Overview>}
  */

@@ -87,6 +87,15 @@ export function empty(title, ...text) {
 }
 
 /**
+ * Replaces a view of the whole cluster for a user who may not see it.
+ * @param {string} subject
+ * @returns {HTMLElement}
+ */
+export function needsAllKeys(subject) {
+  return empty(`You may not see ${subject}`, "That needs read permission for all keys. Ask an administrator for it, or log in as another user.");
+}
+
+/**
  * @param {string} term
  * @param {...Child} value
  * @returns {HTMLElement}

@@ -3,7 +3,7 @@
 import { listShards } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { binary, bytes, number, visible } from "./format.js";
-import { badge, empty, notice, resultView, table, userText } from "./parts.js";
+import { badge, needsAllKeys, notice, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 
 /** @import { Replica, Reshard, Shard, Shards } from "./api.js" */
@@ -20,7 +20,7 @@ let running = false;
 /** @param {Result<Shards>} result */
 function show(result) {
   if (result.error?.kind === "denied") {
-    render(root, empty("Shards need the root role", "Log in as a user with that role to see the keyspace, its load and running splits and merges."));
+    render(root, needsAllKeys("the shards"));
   } else {
     render(root, ...resultView(result, view));
   }

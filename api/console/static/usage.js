@@ -3,7 +3,7 @@
 import { ApiError, getUsage } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { binary, bytes, duration, number } from "./format.js";
-import { badge, empty, notice, table, userText } from "./parts.js";
+import { badge, empty, needsAllKeys, notice, table, userText } from "./parts.js";
 
 /** @import { Ranking, Usage } from "./api.js" */
 /** @import { Child } from "./dom.js" */
@@ -31,7 +31,7 @@ async function scan() {
   } catch (thrown) {
     if (signal.aborted) return;
     const { kind, message } = ApiError.from(thrown);
-    render(root, kind === "denied" ? empty("Usage needs the root role", "Log in as a user with that role.") : notice("bad", "The scan failed.", message));
+    render(root, kind === "denied" ? needsAllKeys("the usage") : notice("bad", "The scan failed.", message));
   }
 }
 

@@ -48,9 +48,9 @@ test("the console has a login, and only its user's permissions", async (t) => {
 
   await page.getByRole("link", { name: "Cluster" }).click();
   await page.reload();
-  await see(page, "Shards need the root role");
+  await see(page, "You may not see the shards");
   await eventually(rows(page, "Members", 0), ["n1 (this node)"]);
-  await see(page, "The check needs the root role");
+  await see(page, "The check needs read permission for all keys");
   assert.equal(await page.locator("#health").textContent(), "Health not checked");
   await node.call("/v3/maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE", memberID: "1" });
   await see(page.locator("#banners"), "NOSPACE");
@@ -70,6 +70,37 @@ test("the console has a login, and only its user's permissions", async (t) => {
   assert.doesNotMatch(await page.locator("body").textContent(), /secret|reports|n1/);
   await page.reload();
   await see(page, "This cluster requires a user and a password");
+});
+
+test("a user who may read all keys sees every page, and changes nothing", async (t) => {
+  const node = await startNode(t, "--bcrypt-cost", "4");
+  await node.enableAuth({ oncall: [] });
+  await node.allowReadingAll("oncall");
+  await node.acquire("jobs/crashed", "cron", { lease_time_ms: 2000 });
+  await node.acquire("jobs/nightly", "stuck");
+  const page = await open(t, node);
+  const visit = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
+  await logIn(page, "oncall");
+  await see(page.locator("#health"), /^Healthy/);
+
+  await page.getByRole("link", { name: "jobs/nightly" }).click();
+  await button(page, "Force-release stuck").click();
+  await page.getByLabel("Reason").fill("it hangs");
+  await button(page, "Force-release").click();
+  await see(page, "needs read and write permission");
+  await button(page, "Cancel").click();
+  assert.deepEqual(await node.queue("jobs/nightly"), ["stuck"]);
+
+  await visit("Expiries");
+  await eventually(rows(page, "Expired locks", 0, 1), ["jobs/crashed|cron"]);
+  await visit("Cluster");
+  await eventually(rows(page, "Members", 0, 1), ["n1 (this node)|Reachable"]);
+  await eventually(rows(page, "Shards", 3), ["n1"]);
+  await see(page, "Failed 0/s");
+  await visit("Load");
+  await see(page.getByRole("table", { name: "Budgets" }), "lock_waiters");
+  await visit("Usage");
+  await eventually(rows(page, "Live data", 0), ["jobs/", "Total"]);
 });
 
 test("a user lands on a readable prefix, and inherits nothing from the previous user", async (t) => {
@@ -170,7 +201,9 @@ test("root sees the heaviest clients, even with exhausted budgets and no quorum"
 
   const page = await open(t, n1, "#/load");
   await logIn(page, hog, "password");
-  await see(page, "Budgets need the root role");
+  await see(page, "You may not see the load");
+  await page.getByRole("link", { name: "Usage" }).click();
+  await see(page, "You may not see the usage");
   await button(page, "Log out").click();
   await logIn(page, "root", "password");
   await page.getByRole("link", { name: "Load" }).click();

@@ -123,6 +123,11 @@ class Server {
     this.token = (await this.call("/v3/auth/authenticate", { name: "root", password: "root-password" })).token;
   }
 
+  /** Lets a user of enableAuth read every key. */
+  allowReadingAll(name) {
+    return this.call("/v3/auth/role/grant", { name, perm: { permType: "READ", key: base64("\0"), range_end: base64("\0") } });
+  }
+
   acquire(name, client, fields) {
     return this.call("/api/v1/locks/acquire", { lock_key: name, client_id: client, lease_time_ms: hourMs, ...fields });
   }
