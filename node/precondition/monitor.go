@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/latchkey-db/latchkey/internal/base/redact"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 )
@@ -66,7 +67,8 @@ func (m *Monitor) Watch(ctx context.Context, log *slog.Logger, interval time.Dur
 func (m *Monitor) Set(log *slog.Logger, p vitals.Precondition, err error) {
 	reason := ""
 	if err != nil {
-		reason = err.Error()[:min(len(err.Error()), maxReason)]
+		reason = redact.URLs(err.Error()) // latchkey check shows it to users without the root role
+		reason = reason[:min(len(reason), maxReason)]
 	}
 	m.mu.Lock()
 	before := m.unmet[p]

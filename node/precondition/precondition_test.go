@@ -43,6 +43,17 @@ func TestOnlyRepeatedFailuresCount(t *testing.T) {
 	})
 }
 
+// Users without the root role see the reasons in latchkey check.
+func TestReasonsHideCredentials(t *testing.T) {
+	for _, secret := range []string{"secret", "user:secret", strings.Repeat("secret", maxReason)} {
+		var m Monitor
+		m.Set(slog.New(slog.DiscardHandler), vitals.Destination, fmt.Errorf(`Post "https://%s@sts.test": %w`, secret, io.EOF))
+		if got, want := m.Unmet()[vitals.Destination], `Post "https://xxxxx@sts.test": EOF`; got != want {
+			t.Errorf("the reason is %.100q, want %q", got, want)
+		}
+	}
+}
+
 // listOf returns a node for each letter.
 func listOf(names string) (list []datadir.Member) {
 	for _, name := range names {
