@@ -15,11 +15,15 @@ import (
 type laggingHost struct {
 	asked   bool
 	service latchkeyv1.PlacementServer
+	usage   latchkeyv1.UsageServer
 }
 
 func (h *laggingHost) RegisterService(_ *grpc.ServiceDesc, service any) {
-	if s, ok := service.(latchkeyv1.PlacementServer); ok {
+	switch s := service.(type) {
+	case latchkeyv1.PlacementServer:
 		h.service = s
+	case latchkeyv1.UsageServer:
+		h.usage = s
 	}
 }
 
@@ -49,5 +53,16 @@ func TestPlacementChangeIsAuthorizedAfterCatchingUp(t *testing.T) {
 	_, err := host.service.SetPlacement(t.Context(), &latchkeyv1.SetPlacementRequest{Paused: new(true)})
 	if !errors.Is(err, auth.ErrUserEmpty) || n.cluster.State().Placement.Paused {
 		t.Errorf("an anonymous change: %v, with the settings %+v", err, n.cluster.State().Placement)
+	}
+}
+
+func TestUsageIsAuthorizedAfterTheScan(t *testing.T) {
+	c := newCluster(t, 1)
+	c.start(c.machines...)
+	host := new(laggingHost)
+	c.machines[0].node.admin.Register(host, host)
+	report, err := host.usage.GetUsage(t.Context(), new(latchkeyv1.GetUsageRequest))
+	if !errors.Is(err, auth.ErrUserEmpty) {
+		t.Errorf("a caller who lost access during the scan got %v, %v", report, err)
 	}
 }

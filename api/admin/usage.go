@@ -52,6 +52,10 @@ func (u *usageServer) GetUsage(ctx context.Context, r *latchkeyv1.GetUsageReques
 	if err != nil {
 		return nil, u.status(err)
 	}
+	// A scan can take minutes, and may have found keys that were written after a revocation.
+	if err := u.host.RequireReadAll(quorate); err != nil {
+		return nil, err
+	}
 	if !current {
 		report.Warnings = append(report.Warnings, "the node could not reach a quorum, so the figures may be out of date")
 	}
