@@ -33,7 +33,7 @@ func TestDebugPagesShowNoSecret(t *testing.T) {
 	wantHTTP(t, r, "/debug/pprof/cmdline", http.StatusOK, strings.Join(want, "\x00"))
 }
 
-func TestDebugPagesShowSplitKeysOnlyToRoot(t *testing.T) {
+func TestDebugPagesShowSplitKeysOnlyWithPermission(t *testing.T) {
 	args := os.Args
 	t.Cleanup(func() { os.Args = args })
 	os.Args = []string{"latchkey", "--initial-splits", "acme/", "-initial-splits=acme/", "--name", "n1"}

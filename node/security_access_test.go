@@ -82,26 +82,33 @@ func TestJWTEndsWithItsPassword(t *testing.T) {
 	check(t, err)
 }
 
-func TestKeyNamesAreForRootAndTheMetricsPort(t *testing.T) {
+func TestKeyNamesAreForReadersOfAllKeysAndTheMetricsPort(t *testing.T) {
 	t.Parallel()
 	addrs, err := freeport.Addrs(1)
 	check(t, err)
 	g := startGuarded(t, "--listen-metrics-urls=http://"+addrs[0])
 	root := g.logIn("root", "root-password")
+	g.want(http.StatusOK, root, "/v3/auth/role/add", `{"name":"oncall"}`)
+	g.want(http.StatusOK, root, "/v3/auth/role/grant", `{"name":"oncall","perm":{"permType":"READ","key":"AA==","range_end":"AA=="}}`)
+	g.want(http.StatusOK, root, "/v3/auth/user/add", `{"name":"oncall","password":"oncall-password"}`)
+	g.want(http.StatusOK, root, "/v3/auth/user/grant", `{"user":"oncall","role":"oncall"}`)
 	g.want(http.StatusOK, root, "/api/v1/quotas/set", `{"prefix":"acme/","max_keys":5}`)
 	until(t, "the tenant at the metrics port", func() bool {
 		_, text := g.request(nil, "http://"+addrs[0]+"/metrics", "")
 		return strings.Contains(text, "acme/")
 	})
-	for token, named := range map[string]bool{"": false, "invalid": false, g.logIn("ann", "ann-password"): false, root: true, "Bearer " + root: true} {
+	for token, named := range map[string]bool{
+		"": false, "invalid": false, g.logIn("ann", "ann-password"): false,
+		root: true, "Bearer " + root: true, g.logIn("oncall", "oncall-password"): true,
+	} {
 		text := g.want(http.StatusOK, token, "/metrics", "")
 		if strings.Contains(text, "acme/") != named || !strings.Contains(text, "etcd_server_has_leader 1") {
 			t.Errorf("with the token %q, want the tenant's name (%t) and the other series", token, named)
 		}
 	}
-	for _, name := range []string{"root", "ann"} {
+	for _, name := range []string{"root", "oncall", "ann"} {
 		status, text := g.request(g.Client(g.CA.Issue(name, 2*time.Hour)), "https://"+g.secure+"/metrics", "")
-		if status != http.StatusOK || strings.Contains(text, "acme/") != (name == "root") {
+		if status != http.StatusOK || strings.Contains(text, "acme/") != (name != "ann") {
 			t.Errorf("with the certificate of %s: %d, names the tenant: %t", name, status, strings.Contains(text, "acme/"))
 		}
 	}

@@ -114,6 +114,7 @@ func TestEveryCallAsksWhoCalls(t *testing.T) {
 	s.addUser("u")
 	s.addRole("u")
 	s.grantRole("u", "u")
+	s.member("reader", authpb.Permission_READ, "\x00", "\x00")
 	s.Grant(7, 600)
 	s.PutRequest(&pb.PutRequest{Key: []byte("k"), Lease: 7})
 	s.enable()
@@ -141,6 +142,9 @@ func TestEveryCallAsksWhoCalls(t *testing.T) {
 			harness.WantStatus(t, full+" of nobody", s.invoke(s.as(""), full, want.request), want.nobody)
 			harness.WantStatus(t, full+" with a bad token", s.invoke(withToken(s.Bound(), "x.1"), full, want.request), badToken(short, m))
 			harness.WantStatus(t, full+" of a user", s.invoke(s.as("u"), full, want.request), want.user)
+			if short == "Cluster" || short == "Maintenance" || short == "Auth" { // permissions for keys do not count here
+				harness.WantStatus(t, full+" of a reader of all keys", s.invoke(s.as("reader"), full, want.request), want.user)
+			}
 		}
 	}
 	if left != 0 {
