@@ -5,7 +5,7 @@ info:
   description: >-
     Locks with fencing tokens and shard administration, on the client port. docs/reference/lock-api.md and
     docs/operate/sharding.md explain each call. If authentication is enabled, send an auth token in the Authorization
-    header. The shard, placement and quota calls then require the root role.
+    header. An administrative call then requires the root role, or read permission for all keys if it changes nothing.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -285,7 +285,7 @@ paths:
     get:
       operationId: listBudgets
       summary: List this node's budgets with their heaviest clients.
-      description: It requires the root role. It works without a quorum and while budgets are exhausted.
+      description: It requires read permission for all keys. It works without a quorum and while budgets are exhausted.
       responses:
         '200':
           description: All budgets.
@@ -295,7 +295,7 @@ paths:
     get:
       operationId: checkCluster
       summary: Return the findings of latchkey check.
-      description: It requires the root role, and works without a quorum. A node reuses each result for two seconds.
+      description: It requires read permission for all keys, and works without a quorum. A node reuses each result for two seconds.
       responses:
         '200':
           description: The result, also if the cluster is not healthy.

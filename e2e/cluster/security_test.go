@@ -27,6 +27,8 @@ func TestSecurityGuide(t *testing.T) {
 	expect("locked\n", "lock")
 	expect("permission denied", "lock", "jobs/nightly -- echo locked", "other -- true || true")
 	expect(`"acquired":true`, "http")
+	g.Run("add-oncall")
+	expect("The cluster is healthy", "oncall")
 
 	g.Define("shell", "export ETCDCTL_USER=root:root-password; SCRIPT")
 	shell := func(script string) string { return g.Run("shell", "SCRIPT", script) }

@@ -26,7 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Checks examines the whole cluster. If authentication is enabled, it requires the root role.
+// Checks examines the whole cluster. If authentication is enabled, it requires read permission for all keys.
 type ChecksClient interface {
 	// CheckCluster probes every replica. It changes nothing and needs no quorum.
 	CheckCluster(ctx context.Context, in *CheckClusterRequest, opts ...grpc.CallOption) (*ClusterCheck, error)
@@ -54,7 +54,7 @@ func (c *checksClient) CheckCluster(ctx context.Context, in *CheckClusterRequest
 // All implementations must embed UnimplementedChecksServer
 // for forward compatibility.
 //
-// Checks examines the whole cluster. If authentication is enabled, it requires the root role.
+// Checks examines the whole cluster. If authentication is enabled, it requires read permission for all keys.
 type ChecksServer interface {
 	// CheckCluster probes every replica. It changes nothing and needs no quorum.
 	CheckCluster(context.Context, *CheckClusterRequest) (*ClusterCheck, error)

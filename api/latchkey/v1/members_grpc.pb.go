@@ -29,7 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Members complements etcd's Cluster service, which adds and removes members. If authentication is enabled,
-// every call requires the root role.
+// ListMembers requires read permission for all keys, and the other calls require the root role.
 type MembersClient interface {
 	// ListMembers returns the members with the progress of their removal, and the excluded names.
 	ListMembers(ctx context.Context, in *ListMembersRequest, opts ...grpc.CallOption) (*MemberList, error)
@@ -82,7 +82,7 @@ func (c *membersClient) ExcludeMember(ctx context.Context, in *MemberName, opts 
 // for forward compatibility.
 //
 // Members complements etcd's Cluster service, which adds and removes members. If authentication is enabled,
-// every call requires the root role.
+// ListMembers requires read permission for all keys, and the other calls require the root role.
 type MembersServer interface {
 	// ListMembers returns the members with the progress of their removal, and the excluded names.
 	ListMembers(context.Context, *ListMembersRequest) (*MemberList, error)

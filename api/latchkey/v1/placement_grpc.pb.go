@@ -33,7 +33,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Placement lists, splits, merges and moves the data shards, and configures placement. If
-// authentication is enabled, every call requires the root role.
+// authentication is enabled, ListShards and GetPlacement require read permission for all keys,
+// and the other calls require the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
 //
@@ -180,7 +181,8 @@ func (c *placementClient) Drain(ctx context.Context, in *DrainRequest, opts ...g
 // for forward compatibility.
 //
 // Placement lists, splits, merges and moves the data shards, and configures placement. If
-// authentication is enabled, every call requires the root role.
+// authentication is enabled, ListShards and GetPlacement require read permission for all keys,
+// and the other calls require the root role.
 //
 // These errors of Split and Merge mean that the shards are unchanged:
 //

@@ -29,7 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Quotas limits the bytes, keys and writes per second under key prefixes. If authentication is enabled,
-// every call requires the root role.
+// ListQuotas requires read permission for all keys, and the other calls require the root role.
 //
 // The quotas are unchanged after InvalidArgument, NotFound, FailedPrecondition and Aborted, and after
 // etcd's "no leader" and authentication errors. After any other error the outcome is unknown.
@@ -85,7 +85,7 @@ func (c *quotasClient) RemoveQuota(ctx context.Context, in *RemoveQuotaRequest, 
 // for forward compatibility.
 //
 // Quotas limits the bytes, keys and writes per second under key prefixes. If authentication is enabled,
-// every call requires the root role.
+// ListQuotas requires read permission for all keys, and the other calls require the root role.
 //
 // The quotas are unchanged after InvalidArgument, NotFound, FailedPrecondition and Aborted, and after
 // etcd's "no leader" and authentication errors. After any other error the outcome is unknown.

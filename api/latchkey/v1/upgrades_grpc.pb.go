@@ -27,7 +27,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Upgrades shows and raises the cluster version. If authentication is enabled, every call requires the root role.
+// Upgrades shows and raises the cluster version. If authentication is enabled,
+// GetUpgrade requires read permission for all keys, and FinalizeUpgrade requires the root role.
 type UpgradesClient interface {
 	// GetUpgrade asks every member for its version.
 	GetUpgrade(ctx context.Context, in *GetUpgradeRequest, opts ...grpc.CallOption) (*UpgradeStatus, error)
@@ -68,7 +69,8 @@ func (c *upgradesClient) FinalizeUpgrade(ctx context.Context, in *FinalizeUpgrad
 // All implementations must embed UnimplementedUpgradesServer
 // for forward compatibility.
 //
-// Upgrades shows and raises the cluster version. If authentication is enabled, every call requires the root role.
+// Upgrades shows and raises the cluster version. If authentication is enabled,
+// GetUpgrade requires read permission for all keys, and FinalizeUpgrade requires the root role.
 type UpgradesServer interface {
 	// GetUpgrade asks every member for its version.
 	GetUpgrade(context.Context, *GetUpgradeRequest) (*UpgradeStatus, error)

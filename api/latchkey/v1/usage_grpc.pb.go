@@ -26,7 +26,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Usage attributes the cluster's data and writes. If authentication is enabled, it requires the root role.
+// Usage attributes the cluster's data and writes. If authentication is enabled, it requires read permission for all keys.
 type UsageClient interface {
 	// GetUsage scans one replica of each shard, for up to four minutes. It changes nothing.
 	GetUsage(ctx context.Context, in *GetUsageRequest, opts ...grpc.CallOption) (*UsageReport, error)
@@ -54,7 +54,7 @@ func (c *usageClient) GetUsage(ctx context.Context, in *GetUsageRequest, opts ..
 // All implementations must embed UnimplementedUsageServer
 // for forward compatibility.
 //
-// Usage attributes the cluster's data and writes. If authentication is enabled, it requires the root role.
+// Usage attributes the cluster's data and writes. If authentication is enabled, it requires read permission for all keys.
 type UsageServer interface {
 	// GetUsage scans one replica of each shard, for up to four minutes. It changes nothing.
 	GetUsage(context.Context, *GetUsageRequest) (*UsageReport, error)
