@@ -140,7 +140,7 @@ def test_cancelled_waiter_lifts_no_other_minimum(server, client, name):
             waiting.cancel()
 
     asyncio.run(main())
-    with pytest.raises(latchkey.NotAcquired, match="minimum hold"):
+    with pytest.raises(latchkey.NotAcquired, match="minimum hold of its last holder, 'job', has"):
         client.acquire(name, timeout=0)
 
 

@@ -209,7 +209,10 @@ class LockRequest(Claim):
             if count > len(holders):
                 reason += f" and {count - len(holders)} more"
             if body.get("minimum_hold") and not holders:
-                reason = "the minimum hold of its last holder has not ended"
+                former = body.get("former_holder") or {}
+                last = former.get("client_id") or former.get("holder_name")
+                holder = f"its last holder, {last!r}," if last else "its last holder"
+                reason = f"the minimum hold of {holder} has not ended"
             return NotAcquired(f"lock {name!r} was not acquired in time; {reason}", holders, count)
         if response.gone:
             return LockLost(f"{self.label} is not held: {response.message}")

@@ -1,5 +1,5 @@
 import { NotAcquiredError } from "../errors.js";
-import { asObjects, type Json } from "../json.js";
+import { asObject, asObjects, type Json } from "../json.js";
 import type { WantedLock } from "../messages.js";
 import { holderName, labelOf } from "../names.js";
 import { MAX_DURATION } from "../options.js";
@@ -81,10 +81,13 @@ export function lockClaim(wanted: WantedLock): Claim {
   function notAcquired(body: Json): NotAcquiredError {
     const holders = asObjects(body.holders).map(({ client_id: id, key }) => (id === "" ? String(key) : String(id)));
     const count = typeof body.holder_count === "number" ? body.holder_count : holders.length;
+    const { client_id: formerId, holder_name: formerName } = asObject(body.former_holder);
+    const former = formerId === "" ? formerName : formerId;
+    const last = typeof former === "string" ? `its last holder, ${former},` : "its last holder";
     let reason = "earlier requests are queued for it";
     if (holders.length > 0) reason = `it is held by ${holders.slice(0, 3).join(", ")}${count > 3 ? ` and ${count - 3} more` : ""}`;
-    else if (body.minimum_hold) reason = "the minimum hold of its last holder has not ended";
-    else if (body.delayed_ms) reason = "the lock delay of its last holder has not ended";
+    else if (body.minimum_hold) reason = `the minimum hold of ${last} has not ended`;
+    else if (body.delayed_ms) reason = `the lock delay of ${last} has not ended`;
     return new NotAcquiredError(`${label} was not acquired within ${waitMs} ms: ${reason}`, holders, count);
   }
 
