@@ -13,7 +13,8 @@ import (
 )
 
 // Campaign waits until the session leads the election, which is compatible with etcd's
-// concurrency.Election. The grant represents the leadership, and Release resigns.
+// concurrency.Election. The grant represents the leadership, and Release resigns. With an empty value, the server
+// takes the candidate for the waiter of a lock, and reports a long wait as a fault.
 func (s *Session) Campaign(ctx context.Context, election, value string) (*Grant, error) {
 	g, err := s.campaign(ctx, election, value)
 	return g, failed(election, err)

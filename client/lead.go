@@ -11,7 +11,7 @@ import (
 )
 
 // Lead runs work whenever this process is the only leader of an election. It campaigns with value on a
-// session of its own, and shares the election with concurrency.Election.
+// session of its own, and shares the election with concurrency.Election. An empty value stands for "HOST:PID".
 //
 // The context of work is cancelled before the lease can expire, or if the leader's key is deleted. Lead
 // then waits for work to return, discards its result and campaigns again. It retries while the cluster is
@@ -34,6 +34,7 @@ func (c *Client) lead(ctx context.Context, election, value string, ttl time.Dura
 	if election == "" {
 		return errEmptyName
 	}
+	value = cmp.Or(value, holderName()) // the server takes a candidate without a value for the waiter of a lock
 	for {
 		s, err := c.openFor(ctx, ttl, election, true)
 		if c.retryLogin(ctx, err) || c.retryConflict(ctx, election, err) {

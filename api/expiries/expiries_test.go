@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/test/peertest"
@@ -242,4 +244,15 @@ func TestCollectMergesReplicas(t *testing.T) {
 			t.Errorf("got %v and %d silent nodes", got, resp.GetSilentNodes())
 		}
 	})
+}
+
+func TestLogNamesACandidateOnlyByAProcess(t *testing.T) {
+	for value, want := range map[string]string{"web-1.example:7": "web-1.example:7", "web:7:0a1b": "web:7:0a1b", "secret": "e/1f", "user:secret": "e/1f"} {
+		var lines bytes.Buffer
+		r := &Recorder{Logger: slog.New(slog.NewTextHandler(&lines, nil)), lines: rate.NewLimiter(1, 1)}
+		r.write(t.Context(), &latchkeyv1.Expiry{LockKey: "e", Holder: &latchkeyv1.Place{Key: []byte("e/1f"), Value: value}})
+		if !strings.Contains(lines.String(), " holder="+want+" ") {
+			t.Errorf("value %q: %s", value, &lines)
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"regexp"
 	"strings"
 	"time"
 
@@ -163,7 +164,10 @@ func (r *Recorder) examine(ctx context.Context, k expiredKey) error {
 	return nil
 }
 
-// write logs an expiry. It omits the value that etcd's API wrote, which may be any data.
+// processName matches the HOST:PID that the clients use as a candidate's default value, and an address with a port.
+var processName = regexp.MustCompile(`^[\w.-]+:\d+(:[0-9a-f]+)?$`)
+
+// write logs an expiry. It omits a value that etcd's API wrote, which may be any data, unless that names a process.
 func (r *Recorder) write(ctx context.Context, e *latchkeyv1.Expiry) {
 	if !r.lines.Allow() {
 		r.omitted++
@@ -172,7 +176,7 @@ func (r *Recorder) write(ctx context.Context, e *latchkeyv1.Expiry) {
 	h := e.GetHolder()
 	attrs := []slog.Attr{
 		slog.String("lock", bounded.Message(e.GetLockKey())),
-		slog.String("holder", bounded.Message(cmp.Or(h.GetClientId(), h.GetHolderName(), string(h.GetKey())))),
+		slog.String("holder", bounded.Message(cmp.Or(h.GetClientId(), h.GetHolderName(), processName.FindString(h.GetValue()), string(h.GetKey())))),
 		slog.Int64("token", h.GetFencingToken()),
 	}
 	if h.HeldMs != nil {

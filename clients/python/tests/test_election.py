@@ -2,7 +2,9 @@
 
 import asyncio
 import base64
+import os
 import queue
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -35,6 +37,10 @@ def pool(client):
     with ThreadPoolExecutor() as pool:
         yield pool
         client.close()
+
+
+def test_default_value_names_the_process(client, name):
+    assert client.lead(name, lambda _: client.leader(name).value) == f"{socket.gethostname()}:{os.getpid()}"
 
 
 def test_shares_an_election_with_etcd(server, client, pool, name, no_polling):

@@ -42,7 +42,9 @@ export class Client {
    */
   async lead<T>(name: string, options: LeadOptions, work: Work<T>): Promise<T> {
     checkLead(name, options, work);
-    const { ttlMs, value = holderName(), signal } = options;
+    const { ttlMs, signal } = options;
+    // The server takes a candidate without a value for the waiter of a lock.
+    const value = options.value === undefined || options.value === "" ? holderName() : options.value;
     for (let pause = CAMPAIGN_PAUSE; ; ) {
       const term = new Hold(this.#profile, { kind: "term", name, ttlMs, value });
       try {

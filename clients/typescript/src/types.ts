@@ -46,7 +46,7 @@ export interface LockOptions {
 export interface LeadOptions {
   /** How long the leadership outlives its last renewal. The default is 10,000. */
   ttlMs?: number | undefined;
-  /** Text that observers of the election see, such as an address. The default is `HOST:PID:RANDOM`. */
+  /** Text that observers of the election see, such as an address. If it is omitted or empty, it is `HOST:PID:RANDOM`. */
   value?: string | undefined;
   /** Ends the campaign, or tells the function to stop. The term lasts until the function has ended. */
   signal?: AbortSignal | undefined;

@@ -125,6 +125,17 @@ test("an outage at the end leaves the result unconfirmed, and the release is ret
   await eventually(() => server.isFree("outage"));
 });
 
+test("a refusal names the last holder of a minimum hold", async () => {
+  await tryLock("former", { holdAtLeastMs: 600_000 });
+  await assert.rejects(tryLock("former"), { message: new RegExp(`minimum hold of its last holder, .*:${process.pid}:`) });
+});
+
+test("a candidate with an empty value gets the name of its process", async () => {
+  const inspect = async () => (await fetch(`http://${server.address}/api/v1/locks/unnamed?details=true`)).json();
+  const { holders } = await client.lead("unnamed", { value: "" }, inspect);
+  assert.match(holders[0].value, new RegExp(`:${process.pid}:`));
+});
+
 test("the client keeps a minimum hold that the server has not confirmed", async () => {
   const endpoints = await server.proxy(({ body, forward }) => forward(body.replace(/"hold_at_least_ms":\d+,/, "")));
   const grantedAt = await new Client({ endpoints }).withLock("minimum", { ttlMs, holdAtLeastMs: 500 }, () => performance.now());

@@ -2,6 +2,8 @@
 
 import asyncio
 import base64
+import os
+import socket
 from dataclasses import dataclass
 
 from ._calls import Rank
@@ -57,6 +59,8 @@ class Candidacy(Claim):
         if value.startswith(ENTRY_PREFIX):
             raise ValueError(f"value must not start with {ENTRY_PREFIX!r}, which marks the entries of locks")
         value.encode()  # rejects lone surrogates
+        # The server takes a candidate without a value for the waiter of a lock.
+        value = value or f"{socket.gethostname()}:{os.getpid()}"
         self._body = {"lock_key": name, "candidate_value": value, "skip_renewal": True}
 
     async def acquire(self, transport: Transport, session: SessionId, terms: Json) -> tuple[Tokens, float]:

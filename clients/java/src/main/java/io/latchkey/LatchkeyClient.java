@@ -156,7 +156,7 @@ public final class LatchkeyClient implements AutoCloseable {
      * to return, resigns, and campaigns again. It also retries while the cluster is unavailable. If the task returns
      * or throws while it still leads, the call resigns and passes on the result.
      *
-     * @param value the text that observers see, such as this process's address
+     * @param value the text that observers see, such as this process's address. An empty text stands for HOST:PID
      * @param ttl how long the leadership outlives its last renewal
      * @throws InterruptedException if the calling thread is interrupted, after the task has been stopped
      * @throws LockLostException if the client is closed, and the leadership was lost before the task returned

@@ -38,6 +38,12 @@ class ElectionTest extends WithServer {
     }
 
     @Test
+    void emptyValueNamesTheProcess() throws Exception {
+        String value = client.lead(name, "", TTL, term -> client.leader(name).orElseThrow().value());
+        assertTrue(value.endsWith(":" + ProcessHandle.current().pid()), value);
+    }
+
+    @Test
     void campaignsAgainAfterALoss() throws Exception {
         BlockingQueue<Long> terms = new LinkedBlockingQueue<>();
         AtomicInteger runs = new AtomicInteger();
