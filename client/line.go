@@ -27,7 +27,7 @@ type line struct {
 func (o *options) value() string {
 	e := queue.Entry{
 		Client: o.client, HolderName: queue.Label(holderName()), Mode: queue.Exclusive, Permits: o.permits, Of: o.of, Metadata: o.metadata,
-		Asked: queue.Epoch(time.Now().UnixMilli()),
+		Asked: queue.Epoch(time.Now().UnixMilli()), Standby: queue.Flag(o.standby),
 	}
 	switch {
 	case o.shared:

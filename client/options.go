@@ -10,6 +10,7 @@ type Option func(*options)
 
 type options struct {
 	shared      bool
+	standby     bool
 	permits, of int
 	metadata    string
 	client      string
@@ -39,6 +40,10 @@ func As(client string) Option { return func(o *options) { o.client = client } }
 
 // Metadata stores text with the queue entry. Anyone who can inspect the lock can read it.
 func Metadata(s string) Option { return func(o *options) { o.metadata = s } }
+
+// Standby says that the request may wait for a long time, as a spare instance of a leader does. The server then reports
+// its wait as no fault. It has no effect on locking.
+func Standby() Option { return func(o *options) { o.standby = true } }
 
 // TTL sets the TTL of the session that a Client's Do or Acquire opens. Zero selects the client's TTL. The methods of a
 // Session ignore it.

@@ -26,7 +26,7 @@ var examples = []string{
 	"latchkey lock cron/report --wait 0 --hold-at-least 1h -- echo reporting",
 	"latchkey lock builders --permits 1 --of 4 -- sleep 60",
 
-	"latchkey locks ls --by-waiters",
+	"latchkey locks ls --by-wait",
 	"latchkey locks show accounts/42",
 	"latchkey locks expired accounts/",
 	"latchkey locks force-release accounts/42 14092 --reason hung",

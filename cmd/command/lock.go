@@ -47,6 +47,7 @@ type lockFlags struct {
 	killAfter   time.Duration
 	metadata    string
 	shared      bool
+	standby     bool
 	daemon      bool
 	permits, of int
 	client      string
@@ -80,6 +81,7 @@ func lockCommand(s Streams) *cobra.Command {
 	set.DurationVar(&f.ttl, "ttl", 10*time.Second, "time to live of the lease, rounded up to whole seconds")
 	set.DurationVar(&f.wait, "wait", -time.Second, "maximum wait for a busy lock; 0 tries once, negative waits forever")
 	set.BoolVar(&f.shared, "shared", false, "acquire the lock in shared mode")
+	set.BoolVar(&f.standby, "standby", false, "expect a long wait, as for a spare leader, so that it raises no alert")
 	set.IntVar(&f.permits, "permits", 0, "number of semaphore permits to acquire; requires --of")
 	set.IntVar(&f.of, "of", 0, "capacity of the semaphore")
 	set.StringVar(&f.client, "client", "", "client `ID`; enables deadlock detection")
@@ -265,6 +267,9 @@ func (f *lockFlags) acquire(ctx context.Context, c *client.Client, session *clie
 	opts := []client.Option{client.As(f.client), client.Metadata(f.metadata), client.HoldAtLeast(f.holdAtLeast)}
 	if f.shared {
 		opts = append(opts, client.Shared())
+	}
+	if f.standby {
+		opts = append(opts, client.Standby())
 	}
 	if f.permits != 0 || f.of != 0 {
 		opts = append(opts, client.Permits(f.permits, f.of))

@@ -97,7 +97,11 @@ func (f *lockFlags) explainBusy(ctx context.Context, c *client.Client, err error
 		return err
 	}
 	left := time.Duration(state.GetDelayedMs()) * time.Millisecond
-	return fmt.Errorf("%w; the %s of former holder %d ends in about %v", err, delayKind(state.GetMinimumHold()), state.GetDelayedToken(), left)
+	former := fmt.Sprint(state.GetDelayedToken())
+	if h := state.GetFormerHolder(); h != nil {
+		former = describeHolders([]*latchkeyv1.Place{h}, 1)
+	}
+	return fmt.Errorf("%w; the %s of former holder %s ends in about %v", err, delayKind(state.GetMinimumHold()), former, left)
 }
 
 // describeHolders abbreviates and quotes the holders' texts, which other users have chosen. count includes unlisted holders.

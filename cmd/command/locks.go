@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/client/hedge"
@@ -23,7 +20,9 @@ type inspector struct {
 	connection
 
 	json      bool
+	byWait    bool
 	byWaiters bool
+	holder    string
 	from      int64
 	reason    string
 	token     int64
@@ -40,11 +39,6 @@ func locksCommand(s Streams) *cobra.Command {
 	locks := &cobra.Command{Use: "locks", Short: "Inspect and force-release locks"}
 	in.register(locks, s.Environ)
 	locks.PersistentFlags().BoolVar(&in.json, "json", false, "print the HTTP API's JSON, one lock or event per line")
-	ls := &cobra.Command{
-		Use: "ls [PREFIX]", Aliases: []string{"list"}, Short: "List held locks with their holders and number of waiters",
-		Args: arguments(0, 1), RunE: in.connected(s, in.list), ValidArgsFunction: cobra.NoFileCompletions,
-	}
-	ls.Flags().BoolVar(&in.byWaiters, "by-waiters", false, "list the locks with the most waiters first")
 	show := &cobra.Command{
 		Use: "show NAME", Short: "Show the holders and waiters of a lock in queue order",
 		Args: arguments(1, 1), RunE: in.connected(s, in.show), ValidArgsFunction: cobra.NoFileCompletions,
@@ -60,7 +54,7 @@ func locksCommand(s Streams) *cobra.Command {
 		Args: cobra.MatchAll(arguments(2, 2), in.parseToken), RunE: in.connected(s, in.forceRelease), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	force.Flags().StringVar(&in.reason, "reason", "", "reason to report to watchers")
-	return group(locks, ls, show, in.expiredCommand(s), watch, force)
+	return group(locks, in.listCommand(s), show, in.expiredCommand(s), watch, force)
 }
 
 // connected wraps a subcommand with the setup of its client and printer.
@@ -78,68 +72,6 @@ func (in *inspector) connected(s Streams, run func(context.Context, []string) er
 	}
 }
 
-// pageSize is the largest page that the server returns.
-const pageSize = 1000
-
-// list prints the locks. It sorts by waiters itself, which reads each lock once and lists it once although its waiters change.
-func (in *inspector) list(ctx context.Context, args []string) error {
-	var prefix, cursor string
-	if len(args) > 0 {
-		prefix = args[0]
-	}
-	var locks []*latchkeyv1.LockSummary
-	for first := true; ; {
-		page, err := in.page(ctx, &latchkeyv1.ListRequest{Prefix: prefix, Cursor: cursor, Limit: pageSize, Values: true})
-		if errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) {
-			return fmt.Errorf("%w; pass a prefix that you may read, as in latchkey locks ls jobs/", withoutCode(err))
-		}
-		if err != nil {
-			return err
-		}
-		locks, cursor = append(locks, page.Locks...), page.Cursor
-		if in.byWaiters {
-			if cursor != "" {
-				continue
-			}
-			slices.SortStableFunc(locks, func(a, b *latchkeyv1.LockSummary) int { return cmp.Compare(b.Waiters, a.Waiters) })
-		}
-		if first {
-			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS", "METADATA")
-		}
-		if err := in.printSummaries(locks); err != nil || cursor == "" {
-			return err
-		}
-		locks, first = nil, false
-	}
-}
-
-// printSummaries flushes after each page's worth of locks, which bounds the printer's buffer.
-func (in *inspector) printSummaries(locks []*latchkeyv1.LockSummary) error {
-	for page := range slices.Chunk(locks, pageSize) {
-		for _, l := range page {
-			in.out.summary(l)
-		}
-		if err := in.out.flush(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// page requests one page, for which the server may scan all keys under the prefix. Counting them needs the same shards, but is quick.
-func (in *inspector) page(ctx context.Context, r *latchkeyv1.ListRequest) (*latchkeyv1.ListResponse, error) {
-	progress := showProgress(in.notes)
-	defer progress.stop()
-	progress.set("searching the keys for locks")
-	keys := clientv3.OpGet(r.GetPrefix(), clientv3.WithPrefix())
-	count := func(ctx context.Context) (*pb.RangeResponse, error) {
-		return in.kv.Range(ctx, &pb.RangeRequest{Key: keys.KeyBytes(), RangeEnd: keys.RangeBytes(), CountOnly: true})
-	}
-	return in.longRequest(ctx, count, func(ctx context.Context) (*latchkeyv1.ListResponse, error) {
-		return in.locks.List(ctx, r, anySize)
-	})
-}
-
 func (in *inspector) show(ctx context.Context, args []string) error {
 	l, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.Lock, error) {
 		return in.locks.Get(ctx, &latchkeyv1.GetRequest{LockKey: args[0], Details: true}, anySize)
@@ -148,7 +80,7 @@ func (in *inspector) show(ctx context.Context, args []string) error {
 		return err
 	}
 	in.out.lock(l)
-	if len(l.GetHolders()) == 0 {
+	if len(l.GetHolders()) == 0 && l.GetFormerHolder() == nil {
 		return in.remark("The lock has no holder. To see whether it has expired, run latchkey locks expired.")
 	}
 	return nil

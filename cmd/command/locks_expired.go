@@ -3,47 +3,80 @@ package command
 import (
 	"context"
 	"fmt"
+	"io"
+	"math"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/latchkey-db/latchkey/api/expiries"
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/format/lockjson"
 )
 
 func (in *inspector) expiredCommand(s Streams) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "expired [PREFIX]", Short: "List the holders whose leases have recently expired, newest first",
 		Args: arguments(0, 1), RunE: in.connected(s, in.expired), ValidArgsFunction: cobra.NoFileCompletions,
 	}
+	cmd.Flags().StringVar(&in.holder, "holder", "", "list only holders with this `text` in their name, metadata or value")
+	return cmd
 }
 
 func (in *inspector) expired(ctx context.Context, args []string) error {
-	r := &latchkeyv1.ListExpiriesRequest{Limit: pageSize}
+	var prefix, cursor string
 	if len(args) > 0 {
-		r.Prefix = args[0]
+		prefix = args[0]
 	}
-	resp, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
-		return in.expiries.ListExpiries(ctx, r, anySize)
-	})
-	if err != nil {
-		return err
+	covered := coverage{completeMs: math.MaxInt64}
+	for first := true; first || cursor != ""; first = false {
+		r := &latchkeyv1.ListExpiriesRequest{Prefix: prefix, Holder: in.holder, Cursor: cursor, Limit: pageSize}
+		page, err := in.request(ctx, func(ctx context.Context) (*latchkeyv1.ListExpiriesResponse, error) {
+			return in.expiries.ListExpiries(ctx, r, anySize)
+		})
+		if err != nil {
+			return err
+		}
+		if first {
+			in.out.columns("EXPIRED", "LOCK", "HOLDER", "TOKEN", "HELD", "METADATA")
+		}
+		// A node of release 1.3 ignores the holder.
+		for _, e := range page.GetExpiries() {
+			if expiries.Mentions(e.GetHolder(), in.holder) {
+				in.out.expiry(e)
+			}
+		}
+		if err := in.out.flush(); err != nil {
+			return err
+		}
+		covered.add(page)
+		cursor = page.GetCursor()
 	}
-	in.out.columns("EXPIRED", "LOCK", "HOLDER", "TOKEN", "HELD", "METADATA")
-	for _, e := range resp.GetExpiries() {
-		in.out.expiry(e)
+	covered.print(in.notes)
+	return nil
+}
+
+// coverage is what a list of expiries may lack.
+type coverage struct {
+	completeMs  int64
+	silentNodes int32
+}
+
+func (c *coverage) add(page *latchkeyv1.ListExpiriesResponse) {
+	c.completeMs, c.silentNodes = min(c.completeMs, page.GetCompleteMs()), max(c.silentNodes, page.GetSilentNodes())
+	// A node of release 1.3 has no further pages, so the list ends with the oldest expiry of this one.
+	if all := page.GetExpiries(); len(all) > 0 && page.GetMore() && page.GetCursor() == "" {
+		c.completeMs = min(c.completeMs, all[len(all)-1].GetAgeMs())
 	}
-	if err := in.out.flush(); err != nil {
-		return err
+}
+
+// print explains the list, also one in JSON, because an empty list would otherwise pass for proof that nothing has expired.
+func (c *coverage) print(notes io.Writer) {
+	if c.silentNodes > 0 {
+		_, _ = fmt.Fprintf(notes, "The list may be incomplete, because %d of the nodes did not respond.\n", c.silentNodes)
 	}
-	if resp.GetMore() {
-		_, _ = fmt.Fprintln(in.notes, "Older expiries are left out. To see them, pass a longer prefix.")
-	}
-	if n := resp.GetSilentNodes(); n > 0 {
-		_, _ = fmt.Fprintf(in.notes, "The list may be incomplete, because %d of the nodes did not respond.\n", n)
-	}
-	complete := (time.Duration(resp.GetCompleteMs()) * time.Millisecond).Truncate(time.Second)
-	return in.remark("This covers the last %v, for the locks that you may read. For older expiries, also search the nodes' logs.", complete)
+	complete := (time.Duration(c.completeMs) * time.Millisecond).Truncate(time.Second)
+	_, _ = fmt.Fprintf(notes, "This covers the last %v, for the locks that you may read. For older expiries, also search the nodes' logs.\n", complete)
 }
 
 func (p *printer) expiry(e *latchkeyv1.Expiry) {
@@ -51,6 +84,6 @@ func (p *printer) expiry(e *latchkeyv1.Expiry) {
 		p.encode(lockjson.ExpiryOf(e))
 		return
 	}
-	age, h := time.Duration(e.GetAgeMs())*time.Millisecond, e.GetHolder()
-	p.row(age.Round(time.Second).String()+" ago", e.GetLockKey(), who(h), h.GetFencingToken(), timeHeld(h), abbreviate(metadataOf(h)))
+	h := e.GetHolder()
+	p.row(wholeSeconds(e.GetAgeMs())+" ago", e.GetLockKey(), who(h), h.GetFencingToken(), timeHeld(h), abbreviate(metadataOf(h)))
 }

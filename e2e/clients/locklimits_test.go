@@ -25,8 +25,8 @@ func TestLockCommandLimits(t *testing.T) {
 		{"a --client " + strings.Repeat("c", 257), 2, "--client has 257 bytes"},
 		{"a --metadata " + strings.Repeat("m", 4097), 2, "--metadata has 4097 bytes"},
 		{"a --metadata \xff", 2, "UTF-8"},
-		{"a --hold-at-least 1h", 0, ""},
-		{"a --wait 0", 75, "the minimum hold of former holder"},
+		{"a --hold-at-least 1h --metadata nightly", 0, ""},
+		{"a --wait 0", 75, `the minimum hold of former holder "nightly" (token `},
 		{"a --wait 100ms", 75, "the minimum hold of former holder"},
 	} {
 		code, _, said := outcome(t, latchkey(t, p, strings.Fields("lock "+tc.args+" -- true")...))
