@@ -3,6 +3,7 @@
 import { ApiError, listLocks, readablePrefixes } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, duration, number, unescaped, visibleName } from "./format.js";
+import { Pager } from "./pager.js";
 import { badge, client, empty, resultView, table, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { currentRoute, expiriesUrl, locksUrl } from "./route.js";
@@ -24,14 +25,16 @@ const sortInput = byId("sort", HTMLSelectElement);
 
 /** @type {Route | undefined} */
 let shown;
-/** The cursors of the pages after the first, up to the current one. @type {string[]} */
-let cursors = [];
 /** Nonzero while typed text has not reached the URL. */
 let typingTimer = 0;
 /** Whether the console may choose a prefix for the user, who has not searched since following a link to this view. */
 let landing = false;
 
 const poller = new Poller({ load, show, intervalMs: 2000 });
+const pager = new Pager(() => {
+  poller.start();
+  byId("list-title", HTMLElement).focus(); // the button is gone while the page loads
+});
 const permissions = new Poller({
   load: (signal) => readablePrefixes(currentLogin()?.name ?? "", signal),
   show: () => show(poller.result),
@@ -44,7 +47,7 @@ const permissions = new Poller({
  */
 async function load(signal) {
   const { prefix, holder, sort } = currentRoute();
-  const query = { prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: cursors.at(-1) ?? "" };
+  const query = { prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: pager.cursor };
   try {
     return await listLocks(query, signal);
   } catch (error) {
@@ -74,7 +77,7 @@ function pageView(page) {
   return [
     page.narrowedTo && h("p", { class: "muted note" }, "Your permissions limit this search to ", userText(page.narrowedTo), "."),
     page.locks.length ? locksTable(page.locks) : emptyView(page.narrowedTo ?? shown?.prefix),
-    pager(page, poller.result.at),
+    pager.view(count(page.locks.length, "lock"), page.cursor, poller.result.at),
   ];
 }
 
@@ -99,7 +102,7 @@ function deniedView() {
  * @returns {HTMLElement}
  */
 function emptyView(prefix = "") {
-  if (cursors.length) return empty("No more locks", "The locks on this page have been released.");
+  if (pager.cursor) return empty("No more locks", "The locks on this page have been released.");
   if (shown?.holder) return empty("No matching locks", `No lock${prefix ? " with this prefix" : ""} has a holder whose name or metadata contains `, userText(shown.holder), ".");
   const expired = h("a", { href: expiriesUrl(prefix) }, "Show recent expiries");
   if (prefix) return empty("No matching locks", "No held lock has a name that starts with ", userText(prefix), ". ", expired);
@@ -128,26 +131,6 @@ function locksTable(locks) {
       ],
     };
   }));
-}
-
-/**
- * @param {Page} page
- * @param {Date | undefined} at
- * @returns {HTMLElement}
- */
-function pager({ locks, cursor }, at) {
-  const paged = Boolean(cursor) || cursors.length > 0;
-  return h("div", { class: "footer", "data-key": "footer" },
-    h("span", { class: "muted" }, paged ? `Page ${cursors.length + 1}` : count(locks.length, "lock"), ` · updated ${at?.toLocaleTimeString()}`),
-    paged && h("button", { type: "button", disabled: !cursors.length, click: () => turnTo(cursors.slice(0, -1)) }, "Previous"),
-    paged && h("button", { type: "button", disabled: !cursor, click: () => turnTo([...cursors, cursor ?? ""]) }, "Next"));
-}
-
-/** @param {string[]} path */
-function turnTo(path) {
-  cursors = path;
-  poller.start();
-  byId("list-title", HTMLElement).focus(); // the button is gone while the page loads
 }
 
 function cancelTyping() {
@@ -190,7 +173,7 @@ export function showList(route) {
       fill(holderInput, route.holder);
     }
     sortInput.value = route.sort;
-    cursors = [];
+    pager.reset();
     poller.start();
   } else {
     show(poller.result);
