@@ -9,6 +9,7 @@ import { currentLogin, sessionEvents } from "./session.js";
  * @property {string} [value] of an election's candidate
  * @property {string} key
  * @property {number} [held_ms]
+ * @property {number} [held_at_least_ms]
  * @property {string} fencing_token
  * @property {string} session_id
  * @property {string} [mode]
@@ -17,13 +18,17 @@ import { currentLogin, sessionEvents } from "./session.js";
  * @property {number} holds
  * @property {number} since_epoch_ms 0 for entries of etcd's recipes
  * @property {number} waited_ms
+ * @property {number} [waited_at_least_ms]
+ * @property {boolean} [standby]
  * @property {number} [remaining_ms]
  * @property {number} [minimum_remaining_ms]
  * @property {string} [metadata]
  */
-/** @typedef {{lock_key: string, holders: Entry[], holder_count: number, waiters: number, delayed_token?: string, minimum_hold?: boolean}} Summary */
+/** @typedef {{delayed_token?: string, minimum_hold?: boolean, former_holder?: Entry}} Delay A lock delay or a minimum hold whose holder has ended. */
+/** @typedef {{waiters: number, standbys?: number, longest_wait_ms?: number, longest_wait_is_lower_bound?: boolean}} Waits */
+/** @typedef {Delay & Waits & {lock_key: string, holders: Entry[], holder_count: number}} Summary */
 /** @typedef {{locks: Summary[], cursor?: string}} Page */
-/** @typedef {{revision?: string, holders: Entry[], holder_count?: number, waiters: Entry[], unlisted?: number, delayed_ms?: number, delayed_token?: string, minimum_hold?: boolean}} Lock */
+/** @typedef {Delay & {revision?: string, holders: Entry[], holder_count?: number, waiters: Entry[], unlisted?: number, delayed_ms?: number}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
 /** @typedef {Entry & {lock_key: string, age_ms: number}} Expiry */
 /** @typedef {{expiries: Expiry[], more: boolean, silent_nodes: number}} Expiries */
@@ -170,7 +175,7 @@ function lockPath(name) {
 }
 
 /**
- * @param {{prefix: string, limit: string, holder?: string, sort?: string, values?: string, cursor?: string}} query
+ * @param {{prefix: string, limit: string, holder?: string, sort?: string, values?: string, details?: string, cursor?: string}} query
  * @param {AbortSignal} signal
  * @returns {Promise<Page>}
  */
@@ -186,7 +191,7 @@ export function listLocks(query, signal) {
 export async function getLock(name, signal) {
   if (name === "." || name === "..") {
     // Browsers remove these path segments however they are escaped. The list only counts waiters.
-    const [first] = (await listLocks({ prefix: `${name}/`, limit: "1" }, signal)).locks;
+    const [first] = (await listLocks({ prefix: `${name}/`, limit: "1", values: "true", details: "true" }, signal)).locks;
     return first?.lock_key === name ? { ...first, waiters: [], unlisted: first.waiters } : { holders: [], waiters: [] };
   }
   return call(`${lockPath(name)}?details=true`, signal);

@@ -69,7 +69,7 @@ function withNames(text) {
 function link({ page, prefix = "", lock = "", node = "" }, cluster) {
   switch (page) {
     case "locks":
-      return h("a", { href: locksUrl({ prefix, holder: "", sort: "waiters", lock }) }, lock ? "Show the lock" : "Show the locks");
+      return h("a", { href: locksUrl({ prefix, holder: "", sort: "wait", lock }) }, lock ? "Show the lock" : "Show the locks");
     case "expiries":
       return h("a", { href: expiriesUrl(prefix) }, "Show the expiries");
     case "shards": // the URL does not change at a second click

@@ -4,9 +4,9 @@ import { ApiError, listLocks, readablePrefixes } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, duration, number, unescaped, visibleName } from "./format.js";
 import { Pager } from "./pager.js";
-import { badge, client, empty, resultView, table, userText } from "./parts.js";
+import { badge, client, empty, resultView, table, timeHeld, userText } from "./parts.js";
 import { Poller } from "./poll.js";
-import { currentRoute, expiriesUrl, locksUrl } from "./route.js";
+import { currentRoute, expiriesUrl, locksUrl, sortOf } from "./route.js";
 import { currentLogin } from "./session.js";
 
 /** @import { Page, Summary } from "./api.js" */
@@ -47,7 +47,7 @@ const permissions = new Poller({
  */
 async function load(signal) {
   const { prefix, holder, sort } = currentRoute();
-  const query = { prefix, holder, sort: sort === "name" ? "" : sort, values: "true", limit: String(pageSize), cursor: pager.cursor };
+  const query = { prefix, holder, sort: sort === "name" ? "" : sort, values: "true", details: "true", limit: String(pageSize), cursor: pager.cursor };
   try {
     return await listLocks(query, signal);
   } catch (error) {
@@ -114,23 +114,55 @@ function emptyView(prefix = "") {
  * @returns {HTMLElement}
  */
 function locksTable(locks) {
-  const columns = [{ title: "Lock" }, { title: "Holder" }, { title: "Requested", class: "number wide" }, { title: "Waiters", class: "number" }];
-  return table("Locks", columns, locks.map(({ lock_key: name, holders, holder_count: total, waiters, delayed_token: delayed, minimum_hold: minimum }) => {
-    const [first] = holders;
+  const columns = [
+    { title: "Lock" }, { title: "Holder" },
+    { title: "Held for", class: "number" }, { title: "Waiters", class: "number wide" }, { title: "Longest wait", class: "number" },
+  ];
+  return table("Locks", columns, locks.map((lock) => {
+    const { lock_key: name, holders: [first] } = lock;
     const current = name === shown?.lock;
     return {
       key: name,
       current,
       cells: [
         h("a", { href: locksUrl({ lock: name }), "aria-current": current }, userText(name)),
-        first
-          ? client(first, total > 1 && h("span", { class: "muted" }, ` +${number(total - 1)}`))
-          : badge("plain", minimum ? "Minimum hold" : delayed ? "Lock delay" : "None"),
-        first?.since_epoch_ms ? `${duration(first.waited_ms)} ago` : "–",
-        waiters ? badge("warn", number(waiters)) : h("span", { class: "muted zero" }, "0"),
+        holderCell(lock),
+        (first && timeHeld(first)) ?? "–",
+        waitersCell(lock),
+        longestWait(lock),
       ],
     };
   }));
+}
+
+/**
+ * @param {Summary} lock
+ * @returns {HTMLElement}
+ */
+function holderCell({ holders: [first], holder_count: total, delayed_token: delayed, minimum_hold: minimum, former_holder: former }) {
+  if (first) return client(first, total > 1 && h("span", { class: "muted" }, ` +${number(total - 1)}`));
+  const state = badge("plain", minimum ? "Minimum hold" : delayed ? "Lock delay" : "None");
+  return h("div", {}, state, former && " ", former && client(former));
+}
+
+/**
+ * Highlights only the waiters that are not standbys, whose wait is no fault.
+ * @param {Summary} lock
+ * @returns {HTMLElement}
+ */
+function waitersCell({ waiters, standbys = 0 }) {
+  if (!waiters) return h("span", { class: "muted zero" }, "0");
+  return h("div", {},
+    waiters > standbys && badge("warn", number(waiters - standbys)),
+    standbys > 0 && h("div", { class: "note muted" }, waiters > standbys && "+", count(standbys, "standby")));
+}
+
+/**
+ * @param {Summary} lock
+ * @returns {string}
+ */
+function longestWait({ longest_wait_ms: ms, longest_wait_is_lower_bound: atLeast }) {
+  return ms === undefined ? "–" : `${atLeast ? "≥ " : ""}${duration(ms)}`;
 }
 
 function cancelTyping() {
@@ -141,9 +173,7 @@ function cancelTyping() {
 function search() {
   cancelTyping();
   landing = false;
-  location.replace(locksUrl({
-    prefix: unescaped(prefixInput.value), holder: unescaped(holderInput.value), sort: sortInput.value === "name" ? "name" : "waiters",
-  }));
+  location.replace(locksUrl({ prefix: unescaped(prefixInput.value), holder: unescaped(holderInput.value), sort: sortOf(sortInput.value) }));
 }
 
 /**

@@ -6,7 +6,7 @@ import { showLockExpiries } from "./expiries.js";
 import { count, duration, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { refreshList } from "./list.js";
-import { badge, client, clientName, empty, fact, notice, ownerOf, resultView, table, userLines, userText } from "./parts.js";
+import { badge, client, clientName, empty, fact, notice, ownerOf, resultView, table, timeHeld, userLines, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { confirmRelease } from "./release.js";
 
@@ -63,25 +63,36 @@ function show(result) {
  * @param {Lock} lock
  * @returns {Child[]}
  */
-function view({ holders, holder_count: total = holders.length, waiters, unlisted = 0, delayed_ms: delayMs, delayed_token: delayToken, minimum_hold: minimum }) {
+function view(lock) {
+  const { holders, holder_count: total = holders.length, waiters, unlisted = 0, delayed_token: delayToken } = lock;
   if (!holders.length && !waiters.length && !delayToken) {
     return [name.includes("\uFFFD")
       ? empty("No lock has exactly this name", "The console cannot open a lock whose name is not valid UTF-8. Use etcdctl.")
       : empty("This lock is free", "It has no holder and no waiter.")];
   }
   return [
-    delayToken !== undefined && minimum && notice("warn", "Minimum hold.",
-      `The holder with token ${delayToken} has ended, but its share of the lock stays unavailable`,
-      delayMs ? ` for ${duration(delayMs)}. ` : ". ",
-      h("button", { type: "button", class: "danger", click: () => release({ kind: "minimum", name, token: delayToken }) }, "Lift minimum…")),
-    delayToken !== undefined && !minimum && notice("warn", "Lock delay.",
-      `The lease of token ${delayToken} ended without a release, so the lock stays unavailable`,
-      delayMs ? ` for ${duration(delayMs)}. ` : ". ",
-      h("button", { type: "button", class: "danger", click: () => release({ kind: "delay", name, token: delayToken }) }, "Lift delay…")),
+    delayToken !== undefined && delayView(delayToken, lock),
     holders.length > 0 && group("holder", total, holders),
     group("waiter", waiters.length + unlisted, waiters),
     unlisted > 0 && h("p", { class: "muted" }, "A browser cannot request the queue of a lock with this name. Use the latchkey locks command."),
   ];
+}
+
+/**
+ * Explains the lock delay or the minimum hold that a holder has left behind.
+ * @param {string} token
+ * @param {Lock} lock
+ * @returns {HTMLElement}
+ */
+function delayView(token, { delayed_ms: ms, minimum_hold: minimum, former_holder: former }) {
+  const cause = minimum
+    ? `The holder with token ${token} has ended, but its share of the lock stays unavailable`
+    : `The lease of token ${token} ended without a release, so the lock stays unavailable`;
+  const lift = () => release({ kind: minimum ? "minimum" : "delay", name, token, entry: former });
+  return notice("warn", minimum ? "Minimum hold." : "Lock delay.", cause, ms ? ` for ${duration(ms)}. ` : ". ",
+    h("button", { type: "button", class: "danger", click: lift }, minimum ? "Lift minimum…" : "Lift delay…"),
+    former && h("p", {}, "Taken by ", h("strong", {}, clientName(former))),
+    former?.metadata && h("p", { class: "metadata" }, userLines(former.metadata)));
 }
 
 /**
@@ -116,18 +127,20 @@ function group(kind, total, entries) {
 function entryView(kind, entry, index) {
   const holds = kind === "holder";
   const token = entry.fencing_token;
+  const time = holds ? timeHeld(entry) : timeWaited(entry);
   const action = holds ? "Force-release" : "Remove";
   return h("li", { "data-key": token, tabindex: -1 },
     h("div", { class: "title" },
       !holds && h("span", { class: "position" }, number(index + 1)),
       h("span", { class: "client" }, clientName(entry), " ",
-        entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared")),
+        entry.of ? badge("plain", `${entry.permits} of ${count(entry.of, "permit")}`) : entry.mode === "shared" && badge("plain", "shared"),
+        !holds && entry.standby && badge("plain", "standby")),
       h("button", {
         type: "button", class: "danger", "aria-label": `${action} ${visible(ownerOf(entry)) || `token ${token}`}`,
         click: () => release({ kind, name, token, entry }),
       }, `${action}…`)),
     h("dl", { class: "facts inline" },
-      timeFact(holds, entry),
+      time && fact(holds ? "Held for" : "Waiting", time),
       entry.remaining_ms !== undefined && fact("Lease left", duration(entry.remaining_ms)),
       entry.minimum_remaining_ms !== undefined && fact("Minimum left", duration(entry.minimum_remaining_ms)),
       fact("Token", token),
@@ -137,14 +150,12 @@ function entryView(kind, entry, index) {
 }
 
 /**
- * @param {boolean} holds
- * @param {Entry} entry
- * @returns {Child}
+ * @param {Entry} waiter
+ * @returns {string | undefined}
  */
-function timeFact(holds, entry) {
-  if (entry.held_ms !== undefined) return fact("Held for", duration(entry.held_ms));
-  if (!entry.since_epoch_ms && !entry.waited_ms) return undefined;
-  return holds ? fact("Requested", `${duration(entry.waited_ms)} ago`) : fact("Waiting", duration(entry.waited_ms));
+function timeWaited({ since_epoch_ms: since, waited_ms: waited, waited_at_least_ms: least }) {
+  if (since || waited) return duration(waited);
+  return least ? `≥ ${duration(least)}` : undefined;
 }
 
 /**

@@ -1,7 +1,7 @@
 // Pieces of markup that several views share.
 
 import { h } from "./dom.js";
-import { visible, visibleName } from "./format.js";
+import { duration, visible, visibleName } from "./format.js";
 
 /** @import { Entry, Failure } from "./api.js" */
 /** @import { Child } from "./dom.js" */
@@ -56,6 +56,18 @@ export function client(entry, suffix) {
     h("div", { class: "name" }, clientName(entry), suffix),
     entry.metadata ? " " : undefined,
     entry.metadata && h("div", { class: "note muted" }, userLines(entry.metadata)));
+}
+
+/**
+ * Says how long a holder has had its lock. If the node does not know, it gives the bounds that it has.
+ * @param {Entry} entry
+ * @returns {string | undefined}
+ */
+export function timeHeld({ held_ms: held, held_at_least_ms: least, waited_ms: most }) {
+  if (held !== undefined) return duration(held);
+  if (!least) return most ? `≤ ${duration(most)}` : undefined;
+  if (!most) return `≥ ${duration(least)}`;
+  return duration(least) === duration(most) ? duration(most) : `${duration(least)} to ${duration(most)}`;
 }
 
 /**

@@ -1,11 +1,19 @@
 // The state in the URL's fragment, which makes every view linkable.
 
-/** @typedef {{page: "locks" | "expiries" | "cluster" | "load" | "usage", prefix: string, holder: string, sort: "waiters" | "name", lock: string, under: string}} Route */
+/** @typedef {{page: "locks" | "expiries" | "cluster" | "load" | "usage", prefix: string, holder: string, sort: "wait" | "waiters" | "name", lock: string, under: string}} Route */
 
 /** @type {Route["page"][]} */
 const pages = ["locks", "expiries", "cluster", "load", "usage"];
 
 export const shardsUrl = "#/cluster?section=shards";
+
+/**
+ * @param {string | null} text
+ * @returns {Route["sort"]}
+ */
+export function sortOf(text) {
+  return text === "name" || text === "waiters" ? text : "wait";
+}
 
 /** @returns {Route} */
 export function currentRoute() {
@@ -15,7 +23,7 @@ export function currentRoute() {
     page: pages.find((page) => path === `#/${page}`) ?? "locks",
     prefix: params.get("prefix") ?? "",
     holder: params.get("holder") ?? "",
-    sort: params.get("sort") === "name" ? "name" : "waiters",
+    sort: sortOf(params.get("sort")),
     lock: params.get("lock") ?? "",
     under: params.get("under") ?? "",
   };
@@ -46,7 +54,7 @@ export function locksUrl(change) {
   const params = new URLSearchParams();
   if (prefix) params.set("prefix", prefix);
   if (holder) params.set("holder", holder);
-  if (sort === "name") params.set("sort", sort);
+  if (sort !== "wait") params.set("sort", sort);
   if (lock) params.set("lock", lock);
   return params.size ? `#/locks?${params}` : "#/locks";
 }

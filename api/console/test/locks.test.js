@@ -15,6 +15,7 @@ test("the list is live, most contended first, searchable and paged", async (t) =
   await node.enqueue("b/warm", "w1");
   await node.enqueue("b/hot", "w2");
   await node.enqueue("b/hot", "w3");
+  await page.getByLabel("Order").selectOption("Most waiters first");
   await eventually(rows(page, "Locks", 0, 1, 3), ["b/hot|owner of b/hot|2", "b/warm|owner of b/warm|1", "a/idle|owner of a/idle|0"]);
 
   const names = rows(page, "Locks", 0);
@@ -107,9 +108,9 @@ test("a lock shows how long it has been held, and its recent holders", async (t)
   await see(page, "This lock is free");
   await eventually(rows(page, "Recent holders", 0, 1), ["third|–"]);
 
-  // If the node does not know when a holder got the lock, the console shows the time of the request.
+  // If the node does not know when a holder got the lock, the time since the request is an upper bound.
   await page.route("**/%6cedger?*", (route) => route.fulfill({ json: { holders: [{ ...third, waited_ms: 61_000 }], waiters: [] } }));
-  await see(page.locator(".holders"), /Requested\s*1m 1s ago/);
+  await see(page.locator(".holders"), /Held for\s*≤ 1m 1s/);
 });
 
 test("a tab that returns replays only recent events, and a hidden one holds no connection", async (t) => {
@@ -292,14 +293,19 @@ test("the force-release dialog and the recent holders show all metadata", async 
   await see(page.getByRole("table", { name: "Recent holders" }), "pod=b");
 });
 
-test("a minimum hold shows its remainder and can be lifted", async (t) => {
+test("a minimum hold shows its holder and its remainder, and can be lifted", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
-  await node.acquire("report", "cron", { lease_time_ms: 8000, hold_at_least_ms: 600_000 });
+  await node.acquire("report", "cron", { lease_time_ms: 8000, hold_at_least_ms: 600_000, holder_name: "web-1:7", metadata: "run 12" });
   await page.goto(`${node.url}/ui/#/locks?lock=report`);
   await see(page, "Minimum left");
   await page.getByText(/stays unavailable for 9/).waitFor({ timeout: 30_000 });
+  await see(page.locator("#lock"), "Taken by cron · web-1:7");
+  await see(page.locator("#lock"), "run 12");
+  await eventually(rows(page, "Locks", 0, 1), ["report|Minimum hold cron · web-1:7 run 12"]);
+  await checkLooks(page);
   await button(page, "Lift minimum…").click();
+  await see(page.getByRole("dialog"), "cron · web-1:7");
   await page.locator("#release-reason").fill("rerun");
   await page.locator("#release-submit").click();
   await see(page, "This lock is free");
