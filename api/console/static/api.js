@@ -31,7 +31,7 @@ import { currentLogin, sessionEvents } from "./session.js";
 /** @typedef {Delay & {revision?: string, holders: Entry[], holder_count?: number, waiters: Entry[], unlisted?: number, delayed_ms?: number}} Lock */
 /** @typedef {Entry & {event: string, revision: string, age_ms?: number, reason?: string}} LockEvent */
 /** @typedef {Entry & {lock_key: string, age_ms: number}} Expiry */
-/** @typedef {{expiries: Expiry[], more: boolean, silent_nodes: number}} Expiries */
+/** @typedef {{expiries: Expiry[], more: boolean, cursor?: string, silent_nodes: number, complete_ms: number}} Expiries */
 /** @typedef {{header: {member_id: string}, leader?: string, dbSize: string, dbSizeQuota?: string, errors?: string[]}} Status */
 /** @typedef {{ID: string, name?: string, clientURLs?: string[], isLearner?: boolean}} Member */
 /** @typedef {{memberID?: string, alarm: string}} Alarm */
@@ -198,7 +198,7 @@ export async function getLock(name, signal) {
 }
 
 /**
- * @param {{prefix?: string, lock_key?: string, limit: string}} query
+ * @param {{prefix?: string, lock_key?: string, holder?: string, limit: string, cursor?: string}} query
  * @param {AbortSignal} signal
  * @returns {Promise<Expiries>}
  */

@@ -1,68 +1,77 @@
-// The locks whose lease expired while they were held: on a page of their own, and for the open lock.
+// The page of the locks whose lease expired while they were held.
 
 import { listExpiries } from "./api.js";
 import { byId, h, render } from "./dom.js";
 import { count, duration, number, unescaped, visibleName } from "./format.js";
-import { client, empty, notice, resultView, table, userText } from "./parts.js";
+import { Pager } from "./pager.js";
+import { client, empty, notice, resultView, table, timeHeld, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { expiriesUrl, locksUrl } from "./route.js";
 
 /** @import { Expiries, Expiry } from "./api.js" */
 /** @import { Child } from "./dom.js" */
+/** @import { Route } from "./route.js" */
 
-const pageLimit = 100;
-const lockLimit = 10;
-const intervalMs = 3000;
+const pageSize = 100;
 
 const prefixInput = byId("expiry-prefix", HTMLInputElement);
+const holderInput = byId("expiry-holder", HTMLInputElement);
 
-/** Undefined while the page is hidden. @type {string | undefined} */
-let prefix;
-let lock = "";
+/** Undefined while the page is hidden. @type {Route | undefined} */
+let shown;
 
-const pagePoller = new Poller({
-  load: (signal) => listExpiries({ prefix: prefix ?? "", limit: String(pageLimit) }, signal),
+const poller = new Poller({
+  load,
   show: (result) => render(byId("expired", HTMLElement), ...resultView(result, pageView)),
-  intervalMs,
+  intervalMs: 3000,
 });
-const lockPoller = new Poller({
-  load: (signal) => listExpiries({ lock_key: lock, limit: String(lockLimit) }, signal),
-  show: (result) => render(byId("lock-expired", HTMLElement), ...(lock ? [h("h3", {}, "Recent expiries"), ...resultView(result, lockView)] : [])),
-  intervalMs,
+const pager = new Pager(() => {
+  poller.start();
+  byId("expiries-title", HTMLElement).focus(); // the button is gone while the page loads
 });
 
 /**
- * @param {Expiries} list
- * @returns {Child[]}
+ * @param {AbortSignal} signal
+ * @returns {Promise<Expiries>}
  */
-function pageView({ expiries, more, silent_nodes: silent }) {
-  return [
-    silentNotice(silent),
-    expiries.length
-      ? expiriesTable("Expired locks", expiries, true)
-      : empty("No recent expiries", "A lock", prefix && " with this prefix", " appears here if its lease expires while it is held, and you may read it."),
-    more && h("p", { class: "footer muted" }, `These are the newest ${number(expiries.length)}. Search by a prefix to find older ones.`),
-  ];
+function load(signal) {
+  return listExpiries({ prefix: shown?.prefix ?? "", holder: shown?.holder ?? "", limit: String(pageSize), cursor: pager.cursor }, signal);
 }
 
 /**
  * @param {Expiries} list
  * @returns {Child[]}
  */
-function lockView({ expiries, more, silent_nodes: silent }) {
+function pageView(list) {
+  const { expiries, cursor } = list;
   return [
-    silentNotice(silent),
-    expiries.length ? expiriesTable("Recent expiries", expiries, false) : h("p", { class: "muted" }, "None."),
-    more && h("p", { class: "footer" }, h("a", { href: expiriesUrl(lock) }, "Show older expiries")),
+    ...coverage(list),
+    expiries.length ? expiriesTable("Expired locks", expiries, true) : emptyView(list),
+    pager.view(expiries.length === 1 ? "1 expiry" : `${number(expiries.length)} expiries`, cursor, poller.result.at),
   ];
 }
 
 /**
- * @param {number} nodes
- * @returns {Child}
+ * @param {Expiries} list
+ * @returns {HTMLElement}
  */
-function silentNotice(nodes) {
-  return nodes > 0 && notice("warn", "The list may be incomplete.", `${count(nodes, "node")} did not respond.`);
+function emptyView({ complete_ms: completeMs }) {
+  if (pager.cursor) return empty("No more expiries", "The nodes no longer have the expiries of this page.");
+  return empty(`No ${shown?.prefix || shown?.holder ? "matching " : ""}expiries in the last ${duration(completeMs)}`,
+    "A lock appears here if its lease expires while it is held, and you may read it.");
+}
+
+/**
+ * Says what a list of expiries may lack.
+ * @param {Expiries} list
+ * @returns {Child[]}
+ */
+export function coverage({ complete_ms: completeMs, silent_nodes: silent }) {
+  return [
+    silent > 0 && notice("warn", "The list may be incomplete.", `${count(silent, "node")} did not respond.`),
+    h("p", { class: "coverage muted", "data-key": "coverage" },
+      `The list of expiries covers the last ${duration(completeMs)}. A node forgets them when it restarts or runs out of room, so search the logs for older ones.`),
+  ];
 }
 
 /**
@@ -71,7 +80,7 @@ function silentNotice(nodes) {
  * @param {boolean} named whether to show the locks' names
  * @returns {HTMLElement}
  */
-function expiriesTable(label, expiries, named) {
+export function expiriesTable(label, expiries, named) {
   const columns = [
     { title: "Lock", class: "mono" }, { title: "Holder" },
     { title: "Token", class: "number wide" }, { title: "Held for", class: "number wide" }, { title: "Expired", class: "number" },
@@ -80,33 +89,27 @@ function expiriesTable(label, expiries, named) {
   return table(label, columns.slice(first), expiries.map((expiry) => ({
     key: `${expiry.fencing_token} ${expiry.lock_key}`,
     cells: [
-      h("a", { href: locksUrl({ prefix: "", lock: expiry.lock_key }) }, userText(expiry.lock_key)),
+      h("a", { href: locksUrl({ prefix: "", holder: "", lock: expiry.lock_key }) }, userText(expiry.lock_key)),
       client(expiry),
       expiry.fencing_token,
-      expiry.held_ms === undefined ? "–" : duration(expiry.held_ms),
+      timeHeld(expiry) ?? "–",
       `${duration(expiry.age_ms)} ago`,
     ].slice(first),
   })));
 }
 
-/** @param {string | undefined} next the prefix to show, or undefined to leave the page */
-export function showExpiries(next) {
-  if (next === prefix) return;
-  prefix = next;
-  prefixInput.value = visibleName(prefix ?? "");
-  if (prefix === undefined) pagePoller.stop();
-  else pagePoller.start();
-}
-
-/** @param {string} next the open lock, or "" for none */
-export function showLockExpiries(next) {
-  if (next === lock) return;
-  lock = next;
-  if (lock) lockPoller.start();
-  else lockPoller.stop();
+/** @param {Route | undefined} route undefined leaves the page */
+export function showExpiries(route) {
+  if (route?.prefix === shown?.prefix && route?.holder === shown?.holder) return;
+  shown = route;
+  prefixInput.value = visibleName(route?.prefix ?? "");
+  holderInput.value = visibleName(route?.holder ?? "");
+  pager.reset();
+  if (route) poller.start();
+  else poller.stop();
 }
 
 byId("expiry-search", HTMLFormElement).addEventListener("submit", (event) => {
   event.preventDefault();
-  location.replace(expiriesUrl(unescaped(prefixInput.value)));
+  location.replace(expiriesUrl(unescaped(prefixInput.value), unescaped(holderInput.value)));
 });

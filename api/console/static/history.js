@@ -26,6 +26,8 @@ export class History {
   /** @type {AbortController | undefined} */
   #stream;
   #timer = 0;
+  /** The holders at the last refresh. Unlike events, they have the value that names a candidate. @type {Entry[]} */
+  #holders = [];
 
   /** @param {string} name */
   constructor(name) {
@@ -37,6 +39,7 @@ export class History {
    * @param {Lock} lock its current state
    */
   follow(lock) {
+    this.#holders = lock.holders;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => this.close(), idleMs);
     if (this.#stream || document.hidden || lock.revision === undefined) return;
@@ -103,8 +106,9 @@ export class History {
       this.#grants.set(token, { entry: event, grantedAt: at });
     } else if (["released", "expired", "ended"].includes(event.event)) {
       const grantedAt = this.#grants.get(token)?.grantedAt;
+      const entry = this.#holders.find((holder) => holder.fencing_token === token) ?? event;
       this.#grants.delete(token); // it moves to the end
-      this.#grants.set(token, { entry: event, grantedAt, end: event, endedAt: at });
+      this.#grants.set(token, { entry, grantedAt, end: event, endedAt: at });
       for (const old of this.ended().slice(maxEnded)) this.#grants.delete(old.entry.fencing_token);
     }
   }

@@ -2,17 +2,16 @@
 
 import { getLock } from "./api.js";
 import { byId, h, render } from "./dom.js";
-import { showLockExpiries } from "./expiries.js";
 import { count, duration, number, visible } from "./format.js";
+import { showFormerHolders } from "./former.js";
 import { History } from "./history.js";
 import { refreshList } from "./list.js";
-import { badge, client, clientName, empty, fact, notice, ownerOf, resultView, table, timeHeld, userLines, userText } from "./parts.js";
+import { badge, clientName, empty, fact, notice, ownerOf, resultView, timeHeld, userLines, userText } from "./parts.js";
 import { Poller } from "./poll.js";
 import { confirmRelease } from "./release.js";
 
 /** @import { Entry, Lock } from "./api.js" */
 /** @import { Child } from "./dom.js" */
-/** @import { Grant } from "./history.js" */
 /** @import { Result } from "./poll.js" */
 /** @import { Target } from "./release.js" */
 
@@ -51,11 +50,11 @@ async function load(signal) {
 /** @param {Result<Lock>} result */
 function show(result) {
   const denied = result.error?.kind === "denied";
-  showLockExpiries(denied ? "" : name); // an empty list would pass for a lock that never expired
+  showFormerHolders(denied ? "" : name, history.ended()); // an empty list would pass for a lock that never expired
   if (denied) {
     render(root, empty("You may not read this lock", "It needs read permission for the prefix ", userText(`${name}/`), "."));
   } else {
-    render(root, ...resultView(result, (lock) => [...view(lock), handOffs(history.ended())]));
+    render(root, ...resultView(result, view));
   }
 }
 
@@ -156,25 +155,6 @@ function entryView(kind, entry, index) {
 function timeWaited({ since_epoch_ms: since, waited_ms: waited, waited_at_least_ms: least }) {
   if (since || waited) return duration(waited);
   return least ? `≥ ${duration(least)}` : undefined;
-}
-
-/**
- * @param {Grant[]} grants
- * @returns {Child}
- */
-function handOffs(grants) {
-  const columns = [{ title: "Holder" }, { title: "Held for", class: "number" }, { title: "End" }];
-  return grants.length > 0 && h("div", { "data-key": "hand-offs" },
-    h("h3", {}, "Recent holders"),
-    table("Recent holders", columns, grants.map(({ entry, grantedAt, end, endedAt }) => ({
-      key: entry.fencing_token,
-      cells: [
-        client(entry),
-        grantedAt === undefined || endedAt === undefined ? "–" : duration(endedAt - grantedAt),
-        h("span", {}, end?.reason ? "force-released" : end?.event,
-          endedAt !== undefined && ` ${duration(performance.now() - endedAt)} ago`, end?.reason ? ": " : undefined, end?.reason && userText(end.reason)),
-      ],
-    }))));
 }
 
 /** @param {Target} target */

@@ -73,7 +73,7 @@ function show(route) {
   showHealth();
   showList(locks);
   showLock(locks?.lock ?? "");
-  showExpiries(route?.page === "expiries" ? route.prefix : undefined);
+  showExpiries(route?.page === "expiries" ? route : undefined);
   showShards(route?.page === "cluster");
   showBudgets(route?.page === "load");
   showUsage(route?.page === "usage" ? route.under : undefined);

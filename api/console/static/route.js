@@ -61,8 +61,12 @@ export function locksUrl(change) {
 
 /**
  * @param {string} prefix
+ * @param {string} [holder]
  * @returns {string}
  */
-export function expiriesUrl(prefix) {
-  return prefix ? `#/expiries?${new URLSearchParams({ prefix })}` : "#/expiries";
+export function expiriesUrl(prefix, holder) {
+  const params = new URLSearchParams();
+  if (prefix) params.set("prefix", prefix);
+  if (holder) params.set("holder", holder);
+  return params.size ? `#/expiries?${params}` : "#/expiries";
 }

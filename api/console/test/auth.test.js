@@ -25,7 +25,7 @@ test("the console has a login, and only its user's permissions", async (t) => {
 
   await logIn(page, "oncall", "oncall-password");
   await see(page, "You may not read this lock");
-  assert.equal(await page.getByRole("heading", { name: "Recent expiries" }).count(), 0);
+  assert.equal(await page.getByRole("heading", { name: "Earlier expiries" }).count(), 0);
   await eventually(rows(page, "Locks", 0), ["jobs/nightly"]);
   await eventually(() => page.locator(".choices a").allTextContents(), ["jobs/", "reports/"]);
   await page.getByRole("link", { name: "reports/" }).click();
