@@ -91,7 +91,7 @@ function alarmsTile({ alarms, members }) {
 function backupTile(check) {
   const label = "Last backup";
   if (!check) return tile(label, "Unknown", "The check has no result");
-  if (!check.backups_scheduled) return tile(label, "Not scheduled", "No member has the server setting --backup-url");
+  if (!check.backups_scheduled) return tile(label, "Not scheduled", "No member reports a backup destination");
   if (check.backup_age_seconds === undefined) return tile(label, "None known", "No member reports a verified backup");
   return tile(label, `${duration(1000 * check.backup_age_seconds)} ago`, "The newest verified backup");
 }
