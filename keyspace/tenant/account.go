@@ -162,3 +162,5 @@ func (a *account) overRate() *ExceededError {
 	}
 	return nil
 }
+
+func spanOf(prefix []byte) keys.Span { return keys.Span{Start: prefix, End: keys.PrefixEnd(prefix)} }

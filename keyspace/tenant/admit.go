@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/router"
 )
 
@@ -31,7 +32,7 @@ type Write struct {
 type Ticket struct {
 	e     *Enforcer
 	w     Write
-	index prefixes[*account]
+	index keys.Prefixes[*account]
 	batch batch
 	// estimated was counted as demand, and reserved was taken from the accounts.
 	estimated, reserved costs
@@ -46,7 +47,7 @@ type Ticket struct {
 // Covers reports whether a key has a quota. The enforcer may be nil.
 func (e *Enforcer) Covers(key []byte) bool {
 	if e != nil {
-		for range e.current().index.of(key) {
+		for range e.current().index.Of(key) {
 			return true
 		}
 	}
@@ -199,7 +200,7 @@ func (t *Ticket) release(txn *pb.TxnRequest, resp *pb.TxnResponse) {
 	puts := make(map[*account]int64)
 	eachPutOnPath(txn, resp, func(put *pb.PutRequest, _ *pb.ResponseOp) {
 		remote := false
-		for a := range t.index.of(put.GetKey()) {
+		for a := range t.index.Of(put.GetKey()) {
 			remote = a.wrote(put.GetKey(), t.growth(put)) || remote
 			puts[a]++
 		}

@@ -32,7 +32,7 @@ func (t *Ticket) growth(put *pb.PutRequest) usage {
 }
 
 func (t *Ticket) charge(to costs, put *pb.PutRequest) {
-	for a := range t.index.of(put.GetKey()) {
+	for a := range t.index.Of(put.GetKey()) {
 		to.add(a, cost{t.growth(put), 1})
 	}
 }
@@ -94,7 +94,7 @@ func (t *Ticket) asReadLocked(txn *pb.TxnRequest) *pb.TxnRequest {
 				continue
 			case *pb.RequestOp_RequestPut:
 				read = &pb.RangeRequest{Key: r.RequestPut.GetKey(), KeysOnly: true}
-				for a := range t.index.of(read.Key) {
+				for a := range t.index.Of(read.Key) {
 					read.KeysOnly = read.KeysOnly && a.limits.Bytes == 0
 				}
 			case *pb.RequestOp_RequestRange:

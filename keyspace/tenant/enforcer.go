@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/share"
@@ -62,7 +63,7 @@ type task struct{ shard, node uint64 }
 type table struct {
 	version, epoch uint64
 	accounts       map[string]*account
-	index          prefixes[*account]
+	index          keys.Prefixes[*account]
 }
 
 // Start starts an enforcer. It sends nothing while there are no quotas.
@@ -103,7 +104,7 @@ func (e *Enforcer) current() *table {
 		a.follow(shards)
 		t.accounts[string(q.Prefix)] = a
 	}
-	t.index = newPrefixes(t.accounts)
+	t.index = keys.NewPrefixes(t.accounts)
 	e.table.Store(t)
 	return t
 }

@@ -4,8 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"time"
+
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 )
 
 // Limit names a limit of a quota in errors, logs and metrics.
@@ -64,12 +65,6 @@ func (a *account) note(over *ExceededError) (due []record) {
 }
 
 func (r record) log(ctx context.Context, log *slog.Logger) {
-	log.LogAttrs(ctx, slog.LevelWarn, "tenant quota exceeded", slog.String("prefix", label(r.over.Prefix)), slog.String("limit", string(r.over.Limit)),
+	log.LogAttrs(ctx, slog.LevelWarn, "tenant quota exceeded", slog.String("prefix", keys.Label(r.over.Prefix)), slog.String("limit", string(r.over.Limit)),
 		slog.Int64("max", r.over.Max), slog.Int64("writes", r.writes), slog.Bool("log_only", r.logOnly))
-}
-
-// label returns a prefix as valid UTF-8, with Go's escapes. Different prefixes have different labels.
-func label(prefix []byte) string {
-	quoted := strconv.Quote(string(prefix))
-	return quoted[1 : len(quoted)-1]
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/mvcc"
 )
@@ -102,7 +103,7 @@ func (m *meter) track(wanted [][]byte) {
 		return
 	}
 	maps.Copy(m.counters, added)
-	store, index := m.replica.Store(), newPrefixes(m.counters)
+	store, index := m.replica.Store(), keys.NewPrefixes(m.counters)
 	var view *mvcc.View
 	m.replica.Between(func() {
 		view = store.View()
@@ -110,7 +111,7 @@ func (m *meter) track(wanted [][]byte) {
 			return // the older counters are wrong, which measure must notice
 		}
 		store.ObserveSizes(func(key []byte, count, length, history int64) {
-			for c := range index.of(key) {
+			for c := range index.Of(key) {
 				c.keys.Add(count)
 				c.bytes.Add(length)
 				c.history.Add(history)

@@ -3,9 +3,11 @@ package tenant
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
@@ -40,8 +42,8 @@ func (e *Enforcer) statuses(stale uint64) (list []Status) {
 	t := e.current()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, entry := range t.index {
-		a := entry.value
+	for _, prefix := range slices.Sorted(maps.Keys(t.accounts)) {
+		a := t.accounts[prefix]
 		s := Status{Quota: a.limits, Bytes: a.used.Bytes, Keys: a.used.Keys, Rate: a.rate.total(), exceeded: maps.Clone(a.exceeded)}
 		for _, p := range a.parts {
 			s.Incomplete = s.Incomplete || p.silent || p.poll <= stale
@@ -70,7 +72,7 @@ func (*Enforcer) Describe(out chan<- *prometheus.Desc) {
 func (e *Enforcer) Collect(out chan<- prometheus.Metric) {
 	for _, s := range e.Known() {
 		emit := func(desc *prometheus.Desc, kind prometheus.ValueType, limit Limit, value float64) {
-			out <- prometheus.MustNewConstMetric(desc, kind, value, label(s.Quota.Prefix), string(limit))
+			out <- prometheus.MustNewConstMetric(desc, kind, value, keys.Label(s.Quota.Prefix), string(limit))
 		}
 		export := func(limit Limit, most int64, used float64) {
 			if most > 0 {

@@ -2,7 +2,6 @@ package tenant
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,15 +16,6 @@ import (
 )
 
 var app = []byte("a/")
-
-func TestPrefixes(t *testing.T) {
-	all := newPrefixes(map[string]int{"a": 1, "ab": 2, "abc": 3, "ad": 4, "\xff": 5})
-	for key, want := range map[string][]int{"": nil, "a": {1}, "abcd": {3, 2, 1}, "abd": {2, 1}, "ac": {1}, "ad": {4, 1}, "b": nil, "\xff\xff": {5}} {
-		if got := slices.Collect(all.of([]byte(key))); !slices.Equal(got, want) {
-			t.Errorf("%q: got %v, want %v", key, got, want)
-		}
-	}
-}
 
 func TestSpaceLimits(t *testing.T) {
 	run(t, func(c *cluster) {
