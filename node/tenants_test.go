@@ -60,6 +60,23 @@ func TestAQuotaSurvivesReshardsRestartsAndRestores(t *testing.T) {
 	}
 }
 
+func TestLongWaitThresholdsSurviveARestore(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.start(c.machines...)
+	first := c.machines[0].node
+	until(t, "the threshold", func() bool {
+		return first.cluster.SetQuota(t.Context(), []byte("t/"), func(q *quota.Quota) { q.LongWaitMs = quota.NeverLong }) == nil
+	})
+	backup := saved(t, first)
+	if !bytes.HasPrefix(backup, []byte("latchkey backup 3\n")) {
+		t.Error("an older release would drop the threshold of this backup")
+	}
+	if list := begin(t, backup).node.cluster.State().Quotas.List; len(list) != 1 || list[0].LongWaitMs != quota.NeverLong {
+		t.Errorf("restored %+v", list)
+	}
+}
+
 // checkFullTenant checks that a node counts two keys under t/, rejects a third and admits other writes.
 func checkFullTenant(t *testing.T, n *Node) {
 	t.Helper()

@@ -30,13 +30,14 @@ func (q *quotas) ListQuotas(ctx context.Context, _ *latchkeyv1.ListQuotasRequest
 // SetQuota creates or changes a quota.
 func (q *quotas) SetQuota(ctx context.Context, r *latchkeyv1.SetQuotaRequest) (*latchkeyv1.QuotaList, error) {
 	target := fmt.Sprintf("%.*q", quota.MaxPrefix, r.GetPrefix()) + field("max_bytes", r.MaxBytes) + field("max_keys", r.MaxKeys) +
-		field("max_writes_per_second", r.MaxWritesPerSecond) + field("log_only", r.LogOnly)
+		field("max_writes_per_second", r.MaxWritesPerSecond) + field("log_only", r.LogOnly) + field("long_wait_ms", r.LongWaitMs)
 	err := q.change(ctx, "SetQuota", target, func() error {
 		return q.s.c.Cluster.SetQuota(ctx, r.GetPrefix(), func(to *quota.Quota) {
 			update(&to.Bytes, r.MaxBytes)
 			update(&to.Keys, r.MaxKeys)
 			update(&to.Rate, r.MaxWritesPerSecond)
 			update(&to.LogOnly, r.LogOnly)
+			update(&to.LongWaitMs, r.LongWaitMs)
 		})
 	})
 	if err != nil {
@@ -63,7 +64,7 @@ func quotaListOf(all []tenant.Status) *latchkeyv1.QuotaList {
 	for _, s := range all {
 		list.Quotas = append(list.Quotas, &latchkeyv1.Quota{
 			Prefix: s.Quota.Prefix, MaxBytes: s.Quota.Bytes, MaxKeys: s.Quota.Keys, MaxWritesPerSecond: s.Quota.Rate, LogOnly: s.Quota.LogOnly,
-			Bytes: s.Bytes, Keys: s.Keys, WritesPerSecond: s.Rate, Incomplete: s.Incomplete,
+			LongWaitMs: s.Quota.LongWaitMs, Bytes: s.Bytes, Keys: s.Keys, WritesPerSecond: s.Rate, Incomplete: s.Incomplete,
 		})
 	}
 	return list

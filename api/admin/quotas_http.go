@@ -22,6 +22,7 @@ type quotaJSON struct {
 	MaxKeys            int64   `json:"max_keys"`
 	MaxWritesPerSecond int64   `json:"max_writes_per_second"`
 	LogOnly            bool    `json:"log_only"`
+	LongWaitMs         int64   `json:"long_wait_ms"`
 	Bytes              int64   `json:"bytes"`
 	Keys               int64   `json:"keys"`
 	WritesPerSecond    float64 `json:"writes_per_second"`
@@ -35,6 +36,7 @@ type setQuotaJSON struct {
 	MaxKeys            *int64 `json:"max_keys"`
 	MaxWritesPerSecond *int64 `json:"max_writes_per_second"`
 	LogOnly            *bool  `json:"log_only"`
+	LongWaitMs         *int64 `json:"long_wait_ms"`
 }
 
 type removeQuotaJSON struct {
@@ -49,7 +51,7 @@ func QuotasOf(list *latchkeyv1.QuotaList) Quotas {
 		all.Quotas = append(all.Quotas, quotaJSON{
 			Prefix: readable(q.GetPrefix()), PrefixBase64: base64.StdEncoding.EncodeToString(q.GetPrefix()),
 			MaxBytes: q.GetMaxBytes(), MaxKeys: q.GetMaxKeys(), MaxWritesPerSecond: q.GetMaxWritesPerSecond(), LogOnly: q.GetLogOnly(),
-			Bytes: q.GetBytes(), Keys: q.GetKeys(), WritesPerSecond: tenths(q.GetWritesPerSecond()), Incomplete: q.GetIncomplete(),
+			LongWaitMs: q.GetLongWaitMs(), Bytes: q.GetBytes(), Keys: q.GetKeys(), WritesPerSecond: tenths(q.GetWritesPerSecond()), Incomplete: q.GetIncomplete(),
 		})
 	}
 	return all
@@ -81,6 +83,7 @@ func (h quotaHandlers) set(ctx context.Context, decode func(any) error) (any, er
 	}
 	list, err := h.calls.SetQuota(ctx, &latchkeyv1.SetQuotaRequest{
 		Prefix: prefix, MaxBytes: r.MaxBytes, MaxKeys: r.MaxKeys, MaxWritesPerSecond: r.MaxWritesPerSecond, LogOnly: r.LogOnly,
+		LongWaitMs: r.LongWaitMs,
 	})
 	return QuotasOf(list), err
 }

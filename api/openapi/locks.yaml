@@ -475,6 +475,7 @@ components:
         max_keys: {type: integer, format: int64, description: 0 means no limit.}
         max_writes_per_second: {type: integer, format: int64, description: 0 means no limit.}
         log_only: {type: boolean, description: Log the writes over a limit instead of rejecting them.}
+        long_wait_ms: {type: integer, format: int64, description: 'The wait after which monitoring reports a lock. -1 means never, and 0 the default.'}
     RemoveQuota:
       type: object
       description: Give either prefix or prefix_base64.
@@ -603,6 +604,7 @@ components:
         max_keys: {type: integer, format: int64, description: 0 means no limit.}
         max_writes_per_second: {type: integer, format: int64, description: 0 means no limit.}
         log_only: {type: boolean, description: Log the writes over a limit instead of rejecting them.}
+        long_wait_ms: {type: integer, format: int64, description: 'The wait after which monitoring reports a lock. -1 means never, and 0 the default.'}
         bytes: {type: integer, format: int64, description: The total length of the current keys and values.}
         keys: {type: integer, format: int64}
         writes_per_second: {type: number, format: double, description: 'Recent puts at all nodes, including rejected ones.'}

@@ -55,6 +55,7 @@ var examples = []string{
 	"latchkey quota set billing/ --bytes 100MiB --keys 50000",
 	"latchkey quota remove billing/",
 	"latchkey quota set billing/ --writes-per-second 500 --log-only",
+	"latchkey quota set billing/ --long-wait 30s",
 
 	"latchkey recover n3.latchkey --output recovered.db",
 

@@ -74,5 +74,9 @@ func (p *printer) layout(splits [][]byte, s backup.Placement) {
 
 // quota prints a quota of a backup, with the flags of quota set.
 func (p *printer) quota(q quota.Quota) {
-	p.row("Quota:", fmt.Sprintf("%q --bytes=%d --keys=%d --writes-per-second=%d --log-only=%t", q.Prefix, q.Bytes, q.Keys, q.Rate, q.LogOnly))
+	flags := fmt.Sprintf("%q --bytes=%d --keys=%d --writes-per-second=%d --log-only=%t", q.Prefix, q.Bytes, q.Keys, q.Rate, q.LogOnly)
+	if q.LongWaitMs != 0 {
+		flags += " --long-wait=" + longWaitText(q.LongWaitMs)
+	}
+	p.row("Quota:", flags)
 }

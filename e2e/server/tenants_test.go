@@ -38,6 +38,9 @@ func TestQuotaAdministration(t *testing.T) {
 	a.run(0, `"a/" +8 B of 1.0 KiB +1 of 1 +0 +log-only`, "quota", "set", "a/", "--bytes", "1KiB", "--keys", "1", "--log-only")
 	a.Put("a/2", "value")
 	a.run(0, `"a/" +16 B +2 of 1 +\d+ +enforce`, "quota", "set", "a/", "--bytes", "0", "--log-only=false")
+	a.run(0, `"a/" +16 B +2 of 1 +\d+ +enforce +off`, "quota", "set", "a/", "--long-wait", "off")
+	a.run(0, `"named/" +- +- +- +- +30s`, "quota", "set", "named/", "--long-wait", "30s")
+	a.run(0, `"a/"`, "quota", "remove", "named/")
 	a.want(200, `{"prefix_base64":"/w==","max_bytes":9,`, setQuotaPath, `{"prefix_base64":"/w==","max_bytes":9}`)
 	a.want(429, `prefix \"a/\" is limited to 1 keys`, "/v3/kv/put", `{"key":"YS8z"}`)
 	for _, series := range []string{
@@ -45,7 +48,7 @@ func TestQuotaAdministration(t *testing.T) {
 	} {
 		a.want(200, "latchkey_quota_"+series, "/metrics", "")
 	}
-	a.run(0, "MODE\nff ", "quota", "remove", "--hex", "612f")
+	a.run(0, "LONG WAIT\nff ", "quota", "remove", "--hex", "612f")
 	a.run(1, "no quota has this prefix", "quota", "remove", "a/")
 	a.run(0, `^{"quotas":\[{"prefix_base64":"/w=="`, "quota", "list", "--json")
 	a.Put("a/3", "value")
@@ -196,7 +199,7 @@ func TestQuotaGuide(t *testing.T) {
 	s := harness.Serve(t)
 	page := harness.OpenPage(t, "operate/overload.md", "localhost:2379", s.Addr)
 	page.Env = append(page.Env, "ETCDCTL_ENDPOINTS="+s.Addr, "ETCDCTL_COMMAND_TIMEOUT=30s")
-	if out := page.Run("quotas"); !regexp.MustCompile(`0 of 500 +enforce\nPREFIX.*\n$`).MatchString(out) {
+	if out := page.Run("quotas"); !regexp.MustCompile(`0 of 500 +enforce +default\nPREFIX.*\n$`).MatchString(out) {
 		t.Errorf("the commands printed %s", out)
 	}
 }

@@ -85,6 +85,7 @@ func TestHoldRollBackAndFinalize(t *testing.T) {
 	expect("upgrade finalize", fmt.Sprintf("n3 supports cluster version %v, not %v", before, supported))
 	expect("check --stop n2", "It is safe to stop n2")
 	roll(held, last)
+	expect("quota set a/ --long-wait 5s", "the cluster version is too low")
 	expect("shard split zebra", `"zebra"`)
 	succeed(t, last.Lose())
 	expect("upgrade finalize", "n3 does not respond")

@@ -16,6 +16,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/base/periodic"
 	"github.com/latchkey-db/latchkey/internal/base/share"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/router/peercall"
 	"github.com/latchkey-db/latchkey/system"
@@ -62,8 +63,10 @@ type task struct{ shard, node uint64 }
 // table holds the accounts for one version of the quotas and one epoch of the shard map.
 type table struct {
 	version, epoch uint64
-	accounts       map[string]*account
-	index          keys.Prefixes[*account]
+	quotas         []quota.Quota
+	// accounts and index have only the quotas that limit writes.
+	accounts map[string]*account
+	index    keys.Prefixes[*account]
 }
 
 // Start starts an enforcer. It sends nothing while there are no quotas.
@@ -92,9 +95,12 @@ func (e *Enforcer) current() *table {
 	if matches(old, state) {
 		return old
 	}
-	t := &table{version: state.Quotas.Version, epoch: state.Cluster.Epoch, accounts: make(map[string]*account)}
+	t := &table{version: state.Quotas.Version, epoch: state.Cluster.Epoch, quotas: state.Quotas.List, accounts: make(map[string]*account)}
 	shards := state.Map.Ranges()
-	for _, q := range state.Quotas.List {
+	for _, q := range t.quotas {
+		if !q.LimitsWrites() {
+			continue
+		}
 		a := old.accounts[string(q.Prefix)]
 		if a == nil {
 			a = e.newAccount(q.Prefix)

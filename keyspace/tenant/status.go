@@ -3,7 +3,6 @@ package tenant
 import (
 	"context"
 	"maps"
-	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -11,7 +10,7 @@ import (
 	"github.com/latchkey-db/latchkey/internal/format/quota"
 )
 
-// Status is a quota with its usage.
+// Status is a quota with its usage, which is zero unless the quota limits writes.
 type Status struct {
 	Quota       quota.Quota
 	Bytes, Keys int64
@@ -42,8 +41,12 @@ func (e *Enforcer) statuses(stale uint64) (list []Status) {
 	t := e.current()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, prefix := range slices.Sorted(maps.Keys(t.accounts)) {
-		a := t.accounts[prefix]
+	for _, q := range t.quotas {
+		a := t.accounts[string(q.Prefix)]
+		if a == nil {
+			list = append(list, Status{Quota: q})
+			continue
+		}
 		s := Status{Quota: a.limits, Bytes: a.used.Bytes, Keys: a.used.Keys, Rate: a.rate.total(), exceeded: maps.Clone(a.exceeded)}
 		for _, p := range a.parts {
 			s.Incomplete = s.Incomplete || p.silent || p.poll <= stale

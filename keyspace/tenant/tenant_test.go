@@ -17,6 +17,19 @@ import (
 
 var app = []byte("a/")
 
+func TestAQuotaWithoutLimitsCostsWritesNothing(t *testing.T) {
+	run(t, func(c *cluster) {
+		c.want("", put("a/1", 60))
+		time.Sleep(10 * interval)
+		if c.nodes[0].Covers([]byte("a/1")) || c.confirms.Load() > 0 {
+			c.t.Errorf("the quota is enforced, and was measured %d times", c.confirms.Load())
+		}
+		if list := c.nodes[0].List(c.t.Context()); len(list) != 1 || list[0].Quota.LongWaitMs != 5000 {
+			c.t.Errorf("listed %+v", list)
+		}
+	}, quota.Quota{Prefix: app, LongWaitMs: 5000})
+}
+
 func TestSpaceLimits(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.want("", put("a/1", 60))

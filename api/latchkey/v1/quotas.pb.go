@@ -57,7 +57,7 @@ func (*ListQuotasRequest) Descriptor() ([]byte, []int) {
 	return file_latchkey_v1_quotas_proto_rawDescGZIP(), []int{0}
 }
 
-// SetQuotaRequest changes the fields that are present. A limit of 0 means no limit. At least one limit must remain.
+// SetQuotaRequest changes the fields that are present. A limit of 0 means no limit. At least one limit, or long_wait_ms, must remain.
 type SetQuotaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefix has 1 to 256 bytes.
@@ -66,6 +66,7 @@ type SetQuotaRequest struct {
 	MaxKeys            *int64 `protobuf:"varint,3,opt,name=max_keys,json=maxKeys,proto3,oneof" json:"max_keys,omitempty"`
 	MaxWritesPerSecond *int64 `protobuf:"varint,4,opt,name=max_writes_per_second,json=maxWritesPerSecond,proto3,oneof" json:"max_writes_per_second,omitempty"`
 	LogOnly            *bool  `protobuf:"varint,5,opt,name=log_only,json=logOnly,proto3,oneof" json:"log_only,omitempty"`
+	LongWaitMs         *int64 `protobuf:"varint,6,opt,name=long_wait_ms,json=longWaitMs,proto3,oneof" json:"long_wait_ms,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -133,6 +134,13 @@ func (x *SetQuotaRequest) GetLogOnly() bool {
 		return *x.LogOnly
 	}
 	return false
+}
+
+func (x *SetQuotaRequest) GetLongWaitMs() int64 {
+	if x != nil && x.LongWaitMs != nil {
+		return *x.LongWaitMs
+	}
+	return 0
 }
 
 type RemoveQuotaRequest struct {
@@ -248,7 +256,10 @@ type Quota struct {
 	// writes_per_second is the recent rate of puts at all nodes, including rejected ones.
 	WritesPerSecond float64 `protobuf:"fixed64,8,opt,name=writes_per_second,json=writesPerSecond,proto3" json:"writes_per_second,omitempty"`
 	// incomplete is set if a shard did not respond. Its last known usage is included.
-	Incomplete    bool `protobuf:"varint,9,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,9,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// long_wait_ms is the wait after which monitoring reports a lock. It rejects nothing. -1 means never,
+	// and 0 that of a shorter prefix, or else one minute. The usage of a quota without a limit is not measured.
+	LongWaitMs    int64 `protobuf:"varint,10,opt,name=long_wait_ms,json=longWaitMs,proto3" json:"long_wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,28 +357,38 @@ func (x *Quota) GetIncomplete() bool {
 	return false
 }
 
+func (x *Quota) GetLongWaitMs() int64 {
+	if x != nil {
+		return x.LongWaitMs
+	}
+	return 0
+}
+
 var File_latchkey_v1_quotas_proto protoreflect.FileDescriptor
 
 const file_latchkey_v1_quotas_proto_rawDesc = "" +
 	"\n" +
 	"\x18latchkey/v1/quotas.proto\x12\vlatchkey.v1\"\x13\n" +
-	"\x11ListQuotasRequest\"\x85\x02\n" +
+	"\x11ListQuotasRequest\"\xbd\x02\n" +
 	"\x0fSetQuotaRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12 \n" +
 	"\tmax_bytes\x18\x02 \x01(\x03H\x00R\bmaxBytes\x88\x01\x01\x12\x1e\n" +
 	"\bmax_keys\x18\x03 \x01(\x03H\x01R\amaxKeys\x88\x01\x01\x126\n" +
 	"\x15max_writes_per_second\x18\x04 \x01(\x03H\x02R\x12maxWritesPerSecond\x88\x01\x01\x12\x1e\n" +
-	"\blog_only\x18\x05 \x01(\bH\x03R\alogOnly\x88\x01\x01B\f\n" +
+	"\blog_only\x18\x05 \x01(\bH\x03R\alogOnly\x88\x01\x01\x12%\n" +
+	"\flong_wait_ms\x18\x06 \x01(\x03H\x04R\n" +
+	"longWaitMs\x88\x01\x01B\f\n" +
 	"\n" +
 	"_max_bytesB\v\n" +
 	"\t_max_keysB\x18\n" +
 	"\x16_max_writes_per_secondB\v\n" +
-	"\t_log_only\",\n" +
+	"\t_log_onlyB\x0f\n" +
+	"\r_long_wait_ms\",\n" +
 	"\x12RemoveQuotaRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\"M\n" +
 	"\tQuotaList\x12*\n" +
 	"\x06quotas\x18\x01 \x03(\v2\x12.latchkey.v1.QuotaR\x06quotas\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\"\x9b\x02\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\"\xbd\x02\n" +
 	"\x05Quota\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x12\x19\n" +
@@ -379,7 +400,10 @@ const file_latchkey_v1_quotas_proto_rawDesc = "" +
 	"\x11writes_per_second\x18\b \x01(\x01R\x0fwritesPerSecond\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\t \x01(\bR\n" +
-	"incomplete2\xd8\x01\n" +
+	"incomplete\x12 \n" +
+	"\flong_wait_ms\x18\n" +
+	" \x01(\x03R\n" +
+	"longWaitMs2\xd8\x01\n" +
 	"\x06Quotas\x12D\n" +
 	"\n" +
 	"ListQuotas\x12\x1e.latchkey.v1.ListQuotasRequest\x1a\x16.latchkey.v1.QuotaList\x12@\n" +

@@ -142,7 +142,7 @@ func TestOtherFiles(t *testing.T) {
 	}{
 		{"empty", nil, backup.ErrForeign},
 		{"text", []byte("so it goes"), backup.ErrForeign},
-		{"of a later version", file([]byte("latchkey backup 3\n\x01")), backup.ErrVersion},
+		{"of a later version", file([]byte("latchkey backup 4\n\x01")), backup.ErrVersion},
 	} {
 		if _, err := read(tc.file, backup.Contents{}); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v", tc.name, err)

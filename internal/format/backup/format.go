@@ -5,16 +5,21 @@ import "hash/crc32"
 // A backup is the magic, the revision, then records of a letter, a length and a body, the last
 // of which is the end, whose body is the CRC-32C of all before it. Numbers are unsigned varints,
 // the checksum is big-endian.
+const magicName = "latchkey backup "
+
+// The formats of backups. A reader skips records with unknown letters.
 const (
-	magicName = "latchkey backup "
-	magic     = magicName + Version + "\n"
+	// FirstVersion has no tenant quotas, and is only read.
+	FirstVersion = "1"
+	// Version is the format of new backups, unless they need LongWaitVersion. Release 1.3 can thus read
+	// the backups of a cluster that can still be rolled back to it.
+	Version = "2"
+	// LongWaitVersion adds the long-wait thresholds of tenant quotas.
+	LongWaitVersion = "3"
 )
 
-// Version is the format of new backups. A reader skips records with unknown letters.
-const Version = "2"
-
-// FirstVersion is the format without tenant quotas, which is only read.
-const FirstVersion = "1"
+// magic returns the first line of a format. All have the same length.
+func magic(version string) []byte { return []byte(magicName + version + "\n") }
 
 const (
 	letterBump    byte = 'b'

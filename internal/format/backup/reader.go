@@ -115,20 +115,22 @@ type reader struct {
 
 // head reads the header that precedes the records.
 func (r *reader) head() error {
-	first, err := r.in.Peek(len(magic))
+	first, err := r.in.Peek(len(magic(Version)))
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull) {
 		return err
 	}
 	switch {
-	case bytes.HasPrefix(first, []byte(magic)):
-	case bytes.HasPrefix(first, []byte(magicName+FirstVersion+"\n")):
+	case bytes.Equal(first, magic(Version)):
+	case bytes.Equal(first, magic(FirstVersion)):
 		r.summary.Version = FirstVersion
+	case bytes.Equal(first, magic(LongWaitVersion)):
+		r.summary.Version = LongWaitVersion
 	case bytes.HasPrefix(first, []byte(magicName)):
 		return ErrVersion
 	default:
 		return ErrForeign
 	}
-	if _, err := r.extend(nil, len(magic)); err != nil {
+	if _, err := r.extend(nil, len(first)); err != nil {
 		return err
 	}
 	rev, err := binary.ReadUvarint(r)

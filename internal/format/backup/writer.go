@@ -32,7 +32,11 @@ type Writer struct {
 func NewWriter(w io.Writer, rev int64, quotas ...quota.Quota) *Writer {
 	sum := crc32.New(castagnoli)
 	b := &Writer{to: w, sum: sum, out: bufio.NewWriterSize(io.MultiWriter(w, sum), 256<<10)}
-	b.bytes([]byte(magic))
+	version := Version
+	if slices.ContainsFunc(quotas, func(q quota.Quota) bool { return q.LongWaitMs != 0 }) {
+		version = LongWaitVersion
+	}
+	b.bytes(magic(version))
 	b.bytes(binary.AppendUvarint(nil, uint64(rev)))
 	for _, q := range quotas {
 		body, err := json.Marshal(q)
