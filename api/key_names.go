@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/latchkey-db/latchkey/keyspace"
 )
@@ -46,12 +48,12 @@ func (s *Server) showsKeyNames(r *http.Request) bool {
 	return gate.Require(ctx, keyspace.NeedReadAll) == nil
 }
 
-// serveClientMetrics serves /metrics on the client port. It omits the series with key names unless the caller may see them.
+// serveClientMetrics serves /metrics on the client port. It hides key names unless the caller may see them.
 func (s *Server) serveClientMetrics(w http.ResponseWriter, r *http.Request) {
 	visible := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := s.config.Metrics.Gather()
 		if slices.ContainsFunc(families, namesKeys) && !s.showsKeyNames(r) {
-			families = slices.DeleteFunc(families, namesKeys)
+			families = withoutKeyNames(families)
 		}
 		return families, err
 	})
@@ -61,6 +63,52 @@ func (s *Server) serveClientMetrics(w http.ResponseWriter, r *http.Request) {
 // namesKeys reports whether a metric has key names in its labels.
 func namesKeys(family *dto.MetricFamily) bool {
 	return slices.ContainsFunc(family.GetMetric(), func(m *dto.Metric) bool {
-		return slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetName() == keyLabel })
+		return slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetName() == keyLabel && l.GetValue() != "" })
 	})
+}
+
+// withoutKeyNames merges the prefixes of each lock metric, so that its totals and alerts remain. It drops the other metrics with key names.
+func withoutKeyNames(families []*dto.MetricFamily) []*dto.MetricFamily {
+	for _, family := range families {
+		if strings.HasPrefix(family.GetName(), "latchkey_lock_") {
+			mergePrefixes(family)
+		}
+	}
+	return slices.DeleteFunc(families, namesKeys)
+}
+
+// mergePrefixes combines the series that differ only in their prefix.
+func mergePrefixes(family *dto.MetricFamily) {
+	var merged []*dto.Metric
+	for _, m := range family.GetMetric() {
+		// The collector shares the labels.
+		m.Label = slices.DeleteFunc(slices.Clone(m.GetLabel()), func(l *dto.LabelPair) bool { return l.GetName() == keyLabel })
+		i := slices.IndexFunc(merged, func(other *dto.Metric) bool {
+			return slices.EqualFunc(m.GetLabel(), other.GetLabel(), func(a, b *dto.LabelPair) bool { return proto.Equal(a, b) })
+		})
+		if i < 0 {
+			merged = append(merged, proto.CloneOf(m))
+		} else {
+			combine(merged[i], m, strings.HasSuffix(family.GetName(), "_seconds"))
+		}
+	}
+	family.Metric = merged
+}
+
+// combine adds a series to a total. If a gauge is an age, it takes the maximum instead.
+func combine(total, m *dto.Metric, age bool) {
+	switch {
+	case m.GetCounter() != nil:
+		*total.Counter.Value += m.GetCounter().GetValue()
+	case m.GetHistogram() != nil:
+		*total.Histogram.SampleCount += m.GetHistogram().GetSampleCount()
+		*total.Histogram.SampleSum += m.GetHistogram().GetSampleSum()
+		for i, bucket := range m.GetHistogram().GetBucket() {
+			*total.Histogram.Bucket[i].CumulativeCount += bucket.GetCumulativeCount()
+		}
+	case age:
+		*total.Gauge.Value = max(total.GetGauge().GetValue(), m.GetGauge().GetValue())
+	default:
+		*total.Gauge.Value += m.GetGauge().GetValue()
+	}
 }

@@ -23,8 +23,9 @@ func (s *locksService) measureAcquire(ctx context.Context, r *latchkeyv1.Acquire
 	if outcome == lockmetrics.Timeout && r.GetBlockTimeMs() == 0 {
 		outcome = lockmetrics.Busy
 	}
-	s.metrics.Acquire(outcome, began)
+	s.metrics.Acquire(outcome)
 	if err == nil {
+		s.metrics.Waited(grants[0].Key, began)
 		for _, g := range grants {
 			s.metrics.Held(g.Lease, g.Key, g.Token)
 		}
@@ -33,8 +34,9 @@ func (s *locksService) measureAcquire(ctx context.Context, r *latchkeyv1.Acquire
 
 // measureLock records the result of etcd's Lock RPC.
 func (s *lockService) measureLock(ctx context.Context, began time.Time, held lock.EntryRef, err error) {
-	s.metrics.Acquire(outcomeOf(ctx, err), began)
+	s.metrics.Acquire(outcomeOf(ctx, err))
 	if err == nil {
+		s.metrics.Waited(held.Key, began)
 		s.metrics.Held(held.Lease, held.Key, held.Token)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -74,6 +75,17 @@ func TestExpiriesOfAPartlyReplicatedCluster(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+	until(t, "the count of the same expiries", func() bool {
+		counted := 0
+		for _, m := range c.machines {
+			_, page, _ := m.get(t, "/metrics")
+			_, sample, _ := strings.Cut(page, `latchkey_lock_expiries_total{prefix=""} `)
+			var n int
+			check(t, errorOf(fmt.Sscan(sample, &n)))
+			counted += n
+		}
+		return counted == len(want)
+	})
 	if e := list("?lock_key=own").in("expiries", 0); e.num("fencing_token") != own.num("fencing_token") || e.num("held_ms") < 1000 {
 		t.Errorf("the expiry of own is %v", e)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/latchkey-db/latchkey/api"
 	"github.com/latchkey-db/latchkey/api/admin"
 	"github.com/latchkey-db/latchkey/api/mount"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
 	"github.com/latchkey-db/latchkey/internal/peer"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/node/member"
@@ -60,6 +61,7 @@ func (e *env) openService(l *local, m *member.Member, mesh *peer.Mesh) (*service
 	}
 	s := &service{routed: r, admin: admin, server: server, ports: l.clients}
 	e.shutdown.add(stopAPI, func() { immediately(s.drain) })
+	e.metrics.Locks.FollowQuotas(func() quota.Table { return r.cluster.State().Quotas })
 	e.metrics.Locks.ServePeers(&m.Calls)
 	e.metrics.Expiries.ServePeers(&m.Calls)
 	e.vitals.Start(e.metrics.Registry)

@@ -198,7 +198,6 @@ func (r *dataRun) expire(c raft.Command, atomic bool) ([]int64, error) {
 		}
 		ended = append(ended, ref.id)
 		r.expired++
-		r.observeExpiry(ref.id)
 		if atomic && len(r.d.leases.Registered(ref.id)) > 0 {
 			r.ending = append(r.ending, ref.id)
 			return r.d.leases.SetEnding(r.batch, ref.id, true)

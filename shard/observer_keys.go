@@ -2,10 +2,6 @@ package shard
 
 import "github.com/latchkey-db/latchkey/internal/format/reshardcmd"
 
-func (r *dataRun) observeExpiry(id int64) {
-	r.d.observer.LeaseExpired(id, len(r.d.leases.Registered(id)) > 0)
-}
-
 // observeExpiredKeys reports the local keys of an expired lease, just before revision rev deletes them.
 func (r *dataRun) observeExpiredKeys(id, rev int64) {
 	leading := r.d.replica.Serving() != 0

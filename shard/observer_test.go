@@ -19,8 +19,6 @@ type tally struct {
 	counts map[string]int
 }
 
-func (*tally) LeaseExpired(int64, bool) {}
-
 func (*tally) KeyDetached(int64, []byte, int64) {}
 
 func (*tally) KeyExpired(int64, []byte, int64, bool) {}

@@ -32,17 +32,20 @@ type node struct {
 	// Revisions up to replayed have an unknown age.
 	replayed int64
 	lines    bytes.Buffer
+	counted  []string
 	stop     func()
 }
 
 func start(t *testing.T) *node {
 	t.Helper()
 	n := &node{Log: New(), queues: make(map[string]*lock.Queue), gone: make(map[string]int64)}
-	recorder := &Recorder{Log: n.Log, History: n, Timeline: n, Describe: n.describe, Logger: slog.New(slog.NewTextHandler(&n.lines, nil))}
+	recorder := &Recorder{Log: n.Log, History: n, Timeline: n, Describe: n.describe, Count: n.count, Logger: slog.New(slog.NewTextHandler(&n.lines, nil))}
 	n.stop = lifetime.Start(recorder.Run).Stop
 	t.Cleanup(n.stop)
 	return n
 }
+
+func (n *node) count(key string) { n.counted = append(n.counted, key) }
 
 // queue creates a queue with one holder, and returns its keys.
 func (n *node) queue(name string, entries int) (keys []string) {
@@ -153,8 +156,8 @@ func TestFollowersRecordSilentlyAndSkipTheirReplay(t *testing.T) {
 		n.expire(fresh[0], 11, false)
 		log := n.finish()
 		all := n.recent().GetExpiries()
-		if !slices.Equal(names(all), []string{"fresh"}) || log != "" {
-			t.Fatalf("recorded %v, and logged %q", names(all), log)
+		if !slices.Equal(names(all), []string{"fresh"}) || log != "" || len(n.counted) > 0 {
+			t.Fatalf("recorded %v, logged %q and counted %v", names(all), log, n.counted)
 		}
 		if got := all[0].GetAgeMs(); got != time.Minute.Milliseconds() {
 			t.Errorf("the age is %d ms", got)

@@ -40,14 +40,16 @@ type History interface {
 	QueueAt(ctx context.Context, name string, rev int64) (*lock.Queue, error)
 }
 
-// Recorder turns a log's pending keys into records and log lines.
+// Recorder turns a log's pending keys into records, counts and log lines.
 type Recorder struct {
 	Log      *Log
 	History  History
 	Timeline lock.Timeline
 	// Describe returns a queue entry with its details as of a time.
 	Describe func(ctx context.Context, q *lock.Queue, e *lock.Standing, at time.Time) *latchkeyv1.Place
-	Logger   *slog.Logger
+	// Count is called with the key of each expired holder, at the node that led its shard.
+	Count  func(key string)
+	Logger *slog.Logger
 
 	lines *rate.Limiter
 	// queues has those of the locks whose keys have just expired.
@@ -159,6 +161,7 @@ func (r *Recorder) examine(ctx context.Context, k expiredKey) error {
 	e := &latchkeyv1.Expiry{LockKey: strings.ToValidUTF8(name, "\uFFFD"), Holder: r.Describe(ctx, q.Queue, holder, k.at), Revision: k.rev}
 	r.Log.add(record{expiry: e, at: k.at, size: proto.Size(e)})
 	if k.leading {
+		r.Count(k.key)
 		r.write(ctx, e)
 	}
 	return nil

@@ -26,9 +26,7 @@ const (
 type Batch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Holds that the sender granted on shards of which the receiver has a replica.
-	Holds []*RemoteHold `protobuf:"bytes,1,rep,name=holds,proto3" json:"holds,omitempty"`
-	// Expired leases that have keys on other shards.
-	Expiries      []*Expiry `protobuf:"bytes,2,rep,name=expiries,proto3" json:"expiries,omitempty"`
+	Holds         []*RemoteHold `protobuf:"bytes,1,rep,name=holds,proto3" json:"holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -66,13 +64,6 @@ func (*Batch) Descriptor() ([]byte, []int) {
 func (x *Batch) GetHolds() []*RemoteHold {
 	if x != nil {
 		return x.Holds
-	}
-	return nil
-}
-
-func (x *Batch) GetExpiries() []*Expiry {
-	if x != nil {
-		return x.Expiries
 	}
 	return nil
 }
@@ -145,75 +136,19 @@ func (x *RemoteHold) GetAge() int64 {
 	return 0
 }
 
-type Expiry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lease         int64                  `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	Age           int64                  `protobuf:"varint,2,opt,name=age,proto3" json:"age,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Expiry) Reset() {
-	*x = Expiry{}
-	mi := &file_api_lockmetrics_batch_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Expiry) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Expiry) ProtoMessage() {}
-
-func (x *Expiry) ProtoReflect() protoreflect.Message {
-	mi := &file_api_lockmetrics_batch_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Expiry.ProtoReflect.Descriptor instead.
-func (*Expiry) Descriptor() ([]byte, []int) {
-	return file_api_lockmetrics_batch_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Expiry) GetLease() int64 {
-	if x != nil {
-		return x.Lease
-	}
-	return 0
-}
-
-func (x *Expiry) GetAge() int64 {
-	if x != nil {
-		return x.Age
-	}
-	return 0
-}
-
 var File_api_lockmetrics_batch_proto protoreflect.FileDescriptor
 
 const file_api_lockmetrics_batch_proto_rawDesc = "" +
 	"\n" +
-	"\x1bapi/lockmetrics/batch.proto\x12\x1dlatchkey.internal.lockmetrics\"\x8b\x01\n" +
+	"\x1bapi/lockmetrics/batch.proto\x12\x1dlatchkey.internal.lockmetrics\"N\n" +
 	"\x05Batch\x12?\n" +
-	"\x05holds\x18\x01 \x03(\v2).latchkey.internal.lockmetrics.RemoteHoldR\x05holds\x12A\n" +
-	"\bexpiries\x18\x02 \x03(\v2%.latchkey.internal.lockmetrics.ExpiryR\bexpiries\"\\\n" +
+	"\x05holds\x18\x01 \x03(\v2).latchkey.internal.lockmetrics.RemoteHoldR\x05holdsJ\x04\b\x02\x10\x03\"\\\n" +
 	"\n" +
 	"RemoteHold\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x03R\x05token\x12\x10\n" +
-	"\x03age\x18\x04 \x01(\x03R\x03age\"0\n" +
-	"\x06Expiry\x12\x14\n" +
-	"\x05lease\x18\x01 \x01(\x03R\x05lease\x12\x10\n" +
-	"\x03age\x18\x02 \x01(\x03R\x03ageB1Z/github.com/latchkey-db/latchkey/api/lockmetricsb\x06proto3"
+	"\x03age\x18\x04 \x01(\x03R\x03ageB1Z/github.com/latchkey-db/latchkey/api/lockmetricsb\x06proto3"
 
 var (
 	file_api_lockmetrics_batch_proto_rawDescOnce sync.Once
@@ -227,20 +162,18 @@ func file_api_lockmetrics_batch_proto_rawDescGZIP() []byte {
 	return file_api_lockmetrics_batch_proto_rawDescData
 }
 
-var file_api_lockmetrics_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_api_lockmetrics_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_api_lockmetrics_batch_proto_goTypes = []any{
 	(*Batch)(nil),      // 0: latchkey.internal.lockmetrics.Batch
 	(*RemoteHold)(nil), // 1: latchkey.internal.lockmetrics.RemoteHold
-	(*Expiry)(nil),     // 2: latchkey.internal.lockmetrics.Expiry
 }
 var file_api_lockmetrics_batch_proto_depIdxs = []int32{
 	1, // 0: latchkey.internal.lockmetrics.Batch.holds:type_name -> latchkey.internal.lockmetrics.RemoteHold
-	2, // 1: latchkey.internal.lockmetrics.Batch.expiries:type_name -> latchkey.internal.lockmetrics.Expiry
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_api_lockmetrics_batch_proto_init() }
@@ -254,7 +187,7 @@ func file_api_lockmetrics_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_lockmetrics_batch_proto_rawDesc), len(file_api_lockmetrics_batch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -38,17 +38,15 @@ const maxHolds = 200_000
 
 // Metrics are the latchkey_lock_* metrics of one node. They are safe for concurrent use.
 type Metrics struct {
-	collectors                         []prometheus.Collector
-	acquires                           [len(outcomeLabels)]prometheus.Counter
-	wait, held                         prometheus.Histogram
-	expiries, deadlocks, forceReleases prometheus.Counter
-	seed                               maphash.Seed
+	collectors               []prometheus.Collector
+	acquires                 [len(outcomeLabels)]prometheus.Counter
+	deadlocks, forceReleases prometheus.Counter
+	tenants                  *labeler
+	seed                     maphash.Seed
 
 	mu sync.Mutex
-	// holds are those that this node granted and has not seen end, and perLease counts them by lease.
-	// Protected by mu.
-	holds    map[entry]hold
-	perLease map[int64]int
+	// holds are those that this node granted and has not seen end. Protected by mu.
+	holds map[entry]hold
 	// partial is nil until Flush is called. Protected by mu.
 	partial *partial
 }
@@ -62,18 +60,15 @@ type entry struct {
 type hold struct {
 	token int64
 	since time.Time
+	// series are those of the lock's tenant at the grant.
+	series *series
 }
 
 // New returns metrics that are not registered yet.
 func New() *Metrics {
-	m := &Metrics{seed: maphash.MakeSeed(), holds: make(map[entry]hold), perLease: make(map[int64]int)}
+	m := &Metrics{seed: maphash.MakeSeed(), holds: make(map[entry]hold), tenants: newLabeler()}
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
-	}
-	histogram := func(name, help string) prometheus.Histogram {
-		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: []float64{
-			.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600,
-		}})
 	}
 	acquires := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "latchkey_lock_acquires_total", Help: "Completed acquire requests, by outcome.",
@@ -81,12 +76,9 @@ func New() *Metrics {
 	for o, label := range outcomeLabels {
 		m.acquires[o] = acquires.WithLabelValues(label)
 	}
-	m.wait = histogram("latchkey_lock_wait_seconds", "Time from an acquire request to its grant.")
-	m.held = histogram("latchkey_lock_hold_seconds", "Time from a grant to the end of the lock.")
-	m.expiries = counter("latchkey_lock_expiries_total", "Locks whose lease expired while they were held.")
 	m.deadlocks = counter("latchkey_lock_deadlocks_total", "Acquire requests that were aborted to break a deadlock.")
 	m.forceReleases = counter("latchkey_lock_force_releases_total", "Successful force-releases.")
-	m.collectors = []prometheus.Collector{acquires, m.wait, m.held, m.expiries, m.deadlocks, m.forceReleases}
+	m.collectors = []prometheus.Collector{acquires, m.tenants, m.deadlocks, m.forceReleases}
 	return m
 }
 
@@ -97,23 +89,28 @@ func (m *Metrics) Collectors(waiters func() int) []prometheus.Collector {
 	}, func() float64 { return float64(waiters()) })}, m.collectors...)
 }
 
-// Acquire counts a request that began at the given time and has just completed.
-func (m *Metrics) Acquire(o Outcome, began time.Time) {
+// Acquire counts a request that has just completed.
+func (m *Metrics) Acquire(o Outcome) {
 	m.acquires[o].Inc()
-	if o == Granted {
-		m.wait.Observe(time.Since(began).Seconds())
-	}
 	if o == Deadlock {
 		m.deadlocks.Inc()
 	}
 }
+
+// Waited measures a request that began at the given time, and has just been granted the entry with a key.
+func (m *Metrics) Waited(key string, began time.Time) {
+	m.tenants.of(key).wait().Observe(time.Since(began).Seconds())
+}
+
+// Expired counts a holder whose lease has expired, given its key.
+func (m *Metrics) Expired(key string) { m.tenants.of(key).expiries.Inc() }
 
 // ForceReleased counts a force-release.
 func (m *Metrics) ForceReleased() { m.forceReleases.Inc() }
 
 // Held starts the hold of a queue entry. A retry or a reentrant grant of the same token changes nothing.
 func (m *Metrics) Held(lease int64, key string, token int64) {
-	e, h := entry{lease, maphash.String(m.seed, key)}, hold{token, time.Now()}
+	e, h := entry{lease, maphash.String(m.seed, key)}, hold{token, time.Now(), m.tenants.of(key).series}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.partial.passOn(lease, key, h) {
@@ -121,33 +118,28 @@ func (m *Metrics) Held(lease int64, key string, token int64) {
 	}
 }
 
-// startLocked remembers a hold, and reports whether it is new.
-func (m *Metrics) startLocked(e entry, h hold) bool {
+// startLocked remembers a hold, unless it is known.
+func (m *Metrics) startLocked(e entry, h hold) {
 	if old, ok := m.holds[e]; ok {
 		if old.token >= h.token {
-			return false
+			return
 		}
 		// The session has the lock again, and the local replica has yet to apply the release.
-		m.measureLocked(e.lease, old, h.since)
-		m.forgetLocked(e)
+		old.measure(h.since)
+		delete(m.holds, e)
 	}
 	if len(m.holds) >= maxHolds {
 		for arbitrary := range m.holds {
-			m.forgetLocked(arbitrary)
+			delete(m.holds, arbitrary)
 			break
 		}
 	}
 	m.holds[e] = h
-	m.perLease[e.lease]++
-	return true
 }
 
-// measureLocked observes a hold that has ended.
-func (m *Metrics) measureLocked(lease int64, h hold, ended time.Time) {
-	m.held.Observe(max(ended.Sub(h.since), 0).Seconds())
-	if r := m.partial.room(); r != nil {
-		r.measured[lease] = append(r.measured[lease], ended)
-	}
+// measure observes a hold that has ended.
+func (h hold) measure(ended time.Time) {
+	h.series.held().Observe(max(ended.Sub(h.since), 0).Seconds())
 }
 
 // KeyDetached is called when a replica at revision rev removes any key from a lease.
@@ -159,28 +151,10 @@ func (m *Metrics) KeyDetached(lease int64, key []byte, rev int64) {
 	// A lagging replica may be deleting an earlier entry with the same key.
 	if h, ok := m.holds[e]; ok && h.token <= rev {
 		token = h.token
-		m.measureLocked(lease, h, time.Now())
-		m.forgetLocked(e)
+		h.measure(time.Now())
+		delete(m.holds, e)
 	}
 	if r := m.partial.room(); r != nil {
 		r.ends[e] = append(r.ends[e], end{rev, time.Now(), token})
-	}
-}
-
-// LeaseExpired is called when a replica applies the expiry of any lease, before it detaches the keys. shared
-// says that the lease may have keys on other shards.
-func (m *Metrics) LeaseExpired(lease int64, shared bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.expireLocked(lease, time.Now()) && shared {
-		m.partial.expiries = append(m.partial.expiries, lease)
-	}
-}
-
-func (m *Metrics) forgetLocked(e entry) {
-	delete(m.holds, e)
-	m.perLease[e.lease]--
-	if m.perLease[e.lease] == 0 {
-		delete(m.perLease, e.lease)
 	}
 }

@@ -6,21 +6,35 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 )
 
-// want checks the number and total duration of the ended holds, and the expiries.
-func want(t *testing.T, m *Metrics, holds uint64, seconds, expiries float64) {
+// want checks the number and total duration of the ended holds.
+func want(t *testing.T, m *Metrics, holds uint64, seconds float64) {
 	t.Helper()
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(m.expiries, m.held)
+	held := gather(t, m)["latchkey_lock_hold_seconds"][""].GetHistogram()
+	if held.GetSampleCount() != holds || held.GetSampleSum() != seconds {
+		t.Errorf("%d holds of %v s; want %d, %v", held.GetSampleCount(), held.GetSampleSum(), holds, seconds)
+	}
+}
+
+// gather returns the series by their name and prefix.
+func gather(t *testing.T, m *Metrics) map[string]map[string]*dto.Metric {
+	t.Helper()
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(m.tenants)
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	expired, held := families[0].Metric[0].GetCounter().GetValue(), families[1].Metric[0].GetHistogram()
-	if held.GetSampleCount() != holds || held.GetSampleSum() != seconds || expired != expiries {
-		t.Errorf("%d holds of %v s, %v expiries; want %d, %v, %v", held.GetSampleCount(), held.GetSampleSum(), expired, holds, seconds, expiries)
+	all := make(map[string]map[string]*dto.Metric)
+	for _, family := range families {
+		all[family.GetName()] = make(map[string]*dto.Metric)
+		for _, series := range family.GetMetric() {
+			all[family.GetName()][series.GetLabel()[0].GetValue()] = series
+		}
 	}
+	return all
 }
 
 func TestReentrantGrantContinuesTheHold(t *testing.T) {
@@ -33,7 +47,7 @@ func TestReentrantGrantContinuesTheHold(t *testing.T) {
 		m.KeyDetached(2, []byte("a/1"), 11)
 		time.Sleep(time.Second)
 		m.KeyDetached(1, []byte("a/1"), 11)
-		want(t, m, 1, 2, 0)
+		want(t, m, 1, 2)
 	})
 }
 
@@ -46,20 +60,7 @@ func TestLaggingReplicaDoesNotEndTheNextHold(t *testing.T) {
 		m.KeyDetached(1, []byte("a/1"), 11)
 		time.Sleep(4 * time.Second)
 		m.KeyDetached(1, []byte("a/1"), 12)
-		want(t, m, 2, 5, 0)
-	})
-}
-
-func TestExpiryCountsOnlyCurrentHolds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := New()
-		for _, key := range []string{"a/1", "b/1", "c/1"} {
-			m.Held(1, key, 10)
-		}
-		m.KeyDetached(1, []byte("a/1"), 11)
-		m.LeaseExpired(1, false)
-		m.LeaseExpired(2, false)
-		want(t, m, 1, 0, 2)
+		want(t, m, 2, 5)
 	})
 }
 
@@ -68,7 +69,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	for lease := range int64(maxHolds + 10) {
 		m.Held(lease, "a/1", 1)
 	}
-	if len(m.holds) != maxHolds || len(m.perLease) != maxHolds {
-		t.Errorf("%d holds on %d leases, want %d", len(m.holds), len(m.perLease), maxHolds)
+	if len(m.holds) != maxHolds {
+		t.Errorf("%d holds, want %d", len(m.holds), maxHolds)
 	}
 }

@@ -5,7 +5,6 @@ package lockmetrics
 import (
 	"context"
 	"hash/maphash"
-	"maps"
 	"sort"
 	"sync"
 	"time"
@@ -14,16 +13,13 @@ import (
 )
 
 const (
-	// keptRounds is how many calls of Flush an end or an expiry is remembered for, so that late batches find it.
+	// keptRounds is how many calls of Flush an end is remembered for, so that late batches find it.
 	keptRounds = 4
-	// maxRound bounds the ends and the expiries of one round, and maxOutbox the bytes of the holds that wait for Flush.
+	// maxRound bounds the ends of one round, and maxOutbox the bytes of the holds that wait for Flush.
 	maxRound  = 50_000
 	maxOutbox = 2 << 20
 	// holdOverhead is the size of a waiting hold without its key.
 	holdOverhead = 64
-	// expirySlack allows for the latency of a batch: a hold that ended so long before its lease seems to have
-	// expired has ended by that expiry.
-	expirySlack = 100 * time.Millisecond
 )
 
 // partial is the state that measures holds if nodes lack replicas. The granting node then passes a hold to a
@@ -31,10 +27,9 @@ const (
 type partial struct {
 	// route returns the node that should measure the holds of a key, or 0 for this one.
 	route func(key string) uint64
-	// outbox has the holds for other nodes, and expiries those that all nodes must learn of.
+	// outbox has the holds for other nodes.
 	outbox      []outgoing
 	outboxBytes int
-	expiries    []int64
 	// rounds are newest first.
 	rounds [keptRounds]round
 }
@@ -50,10 +45,8 @@ type outgoing struct {
 // round is what happened between two calls of Flush.
 type round struct {
 	size int
-	// ends are the removals of leased keys in revision order, and measured the ends of this node's holds by lease.
-	ends     map[entry][]end
-	measured map[int64][]time.Time
-	expired  map[int64]time.Time
+	// ends are the removals of leased keys in revision order.
+	ends map[entry][]end
 }
 
 type end struct {
@@ -71,7 +64,7 @@ func (p *partial) room() *round {
 	r := &p.rounds[0]
 	r.size++
 	if r.ends == nil {
-		r.ends, r.measured, r.expired = make(map[entry][]end), make(map[int64][]time.Time), make(map[int64]time.Time)
+		r.ends = make(map[entry][]end)
 	}
 	return r
 }
@@ -88,16 +81,6 @@ func (p *partial) passOn(lease int64, key string, h hold) bool {
 	return node != 0
 }
 
-// expiredAt returns when a lease expired, if that was recently.
-func (p *partial) expiredAt(lease int64) (time.Time, bool) {
-	for i := range p.rounds {
-		if at, ok := p.rounds[i].expired[lease]; ok {
-			return at, true
-		}
-	}
-	return time.Time{}, false
-}
-
 // endOf returns the first recent end of an entry at or after a token, or nil.
 func (p *partial) endOf(e entry, token int64) *end {
 	for i := keptRounds - 1; i >= 0; i-- {
@@ -112,46 +95,40 @@ func (p *partial) endOf(e entry, token int64) *end {
 // The request only feeds metrics.
 var shareMethod = peercall.Node.Declare(47, "LockMetrics", peercall.AnyNode, (*peercall.Wire).Proto[*Batch], peercall.Nothing)
 
-// ServePeers takes the holds and expiries that other nodes share.
+// ServePeers takes the holds that other nodes share.
 func (m *Metrics) ServePeers(t *peercall.Table) { t.Serve(shareMethod, m.receive) }
 
-// Share sends recent holds and expiries to the other nodes that need them. It must be called about once a
+// Share sends recent holds to the other nodes that need them. It must be called about once a
 // second while nodes may lack replicas. route returns the node that should measure the holds of a key, or 0
 // for this one; it is kept, and must not block.
 func (m *Metrics) Share(ctx context.Context, peers peercall.Peers, route func(key string) uint64) {
 	var sending sync.WaitGroup
-	for node, b := range m.flush(peers.Others(), route) {
+	for node, b := range m.flush(route) {
 		sending.Go(func() { _, _ = shareMethod.Call(ctx, peers, node, b) }) // a lost batch only lowers the counts
 	}
 	sending.Wait()
 }
 
-// flush returns a batch for each of the other nodes that needs one.
-func (m *Metrics) flush(others []uint64, route func(key string) uint64) map[uint64]*Batch {
-	batches := make(map[uint64]*Batch, len(others))
+// flush returns a batch for each node that should measure some of the recent holds.
+func (m *Metrics) flush(route func(key string) uint64) map[uint64]*Batch {
 	m.mu.Lock()
 	if m.partial == nil {
 		m.partial = new(partial)
 	}
 	p := m.partial
-	var expiries []*Expiry
-	for _, lease := range p.expiries {
-		expiries = append(expiries, &Expiry{Lease: lease, Age: int64(time.Since(p.rounds[0].expired[lease]))})
-	}
 	outbox := p.outbox
 	copy(p.rounds[1:], p.rounds[:])
-	p.route, p.rounds[0], p.outbox, p.outboxBytes, p.expiries = route, round{}, nil, 0, nil
+	p.route, p.rounds[0], p.outbox, p.outboxBytes = route, round{}, nil, 0
 	m.mu.Unlock()
 
-	for _, node := range others {
-		batches[node] = &Batch{Expiries: expiries}
-	}
+	batches := make(map[uint64]*Batch)
 	for _, o := range outbox {
-		if b := batches[o.node]; b != nil {
-			b.Holds = append(b.Holds, &RemoteHold{Lease: o.lease, Key: []byte(o.key), Token: o.token, Age: int64(time.Since(o.since))})
+		if batches[o.node] == nil {
+			batches[o.node] = new(Batch)
 		}
+		b := batches[o.node]
+		b.Holds = append(b.Holds, &RemoteHold{Lease: o.lease, Key: []byte(o.key), Token: o.token, Age: int64(time.Since(o.since))})
 	}
-	maps.DeleteFunc(batches, func(_ uint64, b *Batch) bool { return len(b.Holds) == 0 && len(b.Expiries) == 0 })
 	return batches
 }
 
@@ -160,12 +137,8 @@ func (m *Metrics) receive(_ context.Context, b *Batch) (peercall.None, error) {
 	now := time.Now()
 	// The mutex is released in between, because replicas need it to apply commands.
 	for _, h := range b.GetHolds() {
-		m.adopt(entry{h.GetLease(), maphash.Bytes(m.seed, h.GetKey())}, hold{h.GetToken(), now.Add(-time.Duration(h.GetAge()))})
-	}
-	for _, e := range b.GetExpiries() {
-		m.mu.Lock()
-		m.expireLocked(e.GetLease(), now.Add(-time.Duration(e.GetAge())))
-		m.mu.Unlock()
+		since, tenant := now.Add(-time.Duration(h.GetAge())), m.tenants.of(string(h.GetKey()))
+		m.adopt(entry{h.GetLease(), maphash.Bytes(m.seed, h.GetKey())}, hold{h.GetToken(), since, tenant.series})
 	}
 	return peercall.None{}, nil
 }
@@ -177,42 +150,11 @@ func (m *Metrics) adopt(e entry, h hold) {
 	if m.partial == nil {
 		return
 	}
-	last := time.Now()
-	if ended := m.partial.endOf(e, h.token); ended == nil {
-		if !m.startLocked(e, h) {
-			return
-		}
-	} else {
-		if ended.token == h.token {
-			return // a retry or a reentrant grant
-		}
-		ended.token, last = h.token, ended.at
-		m.measureLocked(e.lease, h, last)
+	switch ended := m.partial.endOf(e, h.token); {
+	case ended == nil:
+		m.startLocked(e, h)
+	case ended.token != h.token: // otherwise it is a retry or a reentrant grant
+		ended.token = h.token
+		h.measure(ended.at)
 	}
-	if at, ok := m.partial.expiredAt(e.lease); ok && last.After(at.Add(-expirySlack)) {
-		m.expiries.Inc()
-	}
-}
-
-// expireLocked counts the holds that a lease had when it expired, and reports whether that is news.
-func (m *Metrics) expireLocked(lease int64, at time.Time) bool {
-	count := m.perLease[lease]
-	if p := m.partial; p != nil {
-		if _, known := p.expiredAt(lease); known {
-			return false
-		}
-		for i := range p.rounds {
-			for _, ended := range p.rounds[i].measured[lease] {
-				if ended.After(at.Add(-expirySlack)) {
-					count++
-				}
-			}
-		}
-	}
-	m.expiries.Add(float64(count))
-	r := m.partial.room()
-	if r != nil {
-		r.expired[lease] = at
-	}
-	return r != nil
 }

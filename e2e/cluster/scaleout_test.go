@@ -273,7 +273,7 @@ func (s *scaling) checkRemoteShard() {
 		}
 		// The lock is never released.
 		_, err = locks.Acquire(s.bound(), &latchkeyv1.AcquireRequest{LockKey: string(shard.GetStart()) + "!", LeaseTimeMs: 2000})
-		for _, name := range []string{"latchkey_lock_hold_seconds_count", "latchkey_lock_expiries_total"} {
+		for _, name := range []string{`latchkey_lock_hold_seconds_count{prefix=""}`, `latchkey_lock_expiries_total{prefix=""}`} {
 			if !slices.ContainsFunc(replicaNames(shard), func(node string) bool {
 				count, _ := s.nodes[node].Metric(s.t.Context(), name)
 				return count > 0

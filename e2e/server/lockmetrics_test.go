@@ -15,13 +15,15 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/e2e/harness"
 )
 
-// lockSeries returns the nonzero lock metrics without their common prefix, and without buckets and sums.
+// lockSeries returns the nonzero lock metrics without their common prefix, and without buckets, sums and the
+// periodic measurements of the queues.
 func lockSeries(t *testing.T, addr string) map[string]float64 {
 	t.Helper()
 	resp, err := http.Get("http://" + addr + "/metrics")
@@ -30,7 +32,8 @@ func lockSeries(t *testing.T, addr string) map[string]float64 {
 	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 		line, ok := strings.CutPrefix(lines.Text(), "latchkey_lock_")
 		name, text, _ := strings.Cut(line, " ")
-		if ok && text != "0" && !strings.Contains(name, "_bucket") && !strings.HasSuffix(name, "_sum") {
+		name = strings.TrimSuffix(name, `{prefix=""}`)
+		if ok && text != "0" && !strings.Contains(name, "_bucket") && !strings.HasSuffix(name, "_sum") && !strings.Contains(name, "kind=") {
 			value, err := strconv.ParseFloat(text, 64)
 			series[strings.NewReplacer(`acquires_total{outcome="`, "", `"}`, "").Replace(name)] = harness.Must(t, value, err)
 		}
@@ -124,6 +127,16 @@ func TestLockMetrics(t *testing.T) {
 	ok(held, err)
 	ok(rpc.Unlock(s.Bound(), &v3lockpb.UnlockRequest{Key: held.Key}))
 	moved("etcd's Lock and Unlock", granted+ended)
+
+	// The server sees only the writes of etcd's recipes, so it measures nothing but their expiries.
+	etcd := harness.Dial(t, s.Addr)
+	defer etcd.Close()
+	session, err := concurrency.NewSession(etcd, concurrency.WithTTL(5))
+	ok(session, err)
+	ok(nil, concurrency.NewMutex(session, "left").Lock(s.Bound()))
+	ok(nil, concurrency.NewElection(session, "right").Campaign(s.Bound(), "host-1"))
+	session.Orphan()
+	moved("the crash of a user of etcd's recipes", "expiries_total expiries_total")
 }
 
 // A split replays the history of a queue entry into the new shard, which must not end the hold's timing.

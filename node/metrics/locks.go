@@ -9,9 +9,6 @@ import (
 	"github.com/latchkey-db/latchkey/router/reports"
 )
 
-// LeaseExpired passes a shard's lease expiry to the lock metrics.
-func (m *Metrics) LeaseExpired(id int64, shared bool) { m.Locks.LeaseExpired(id, shared) }
-
 // KeyDetached passes the removal of a leased key to the lock metrics.
 func (m *Metrics) KeyDetached(id int64, key []byte, rev int64) { m.Locks.KeyDetached(id, key, rev) }
 
@@ -20,7 +17,7 @@ func (m *Metrics) KeyExpired(id int64, key []byte, rev int64, leading bool) {
 	m.Expiries.KeyExpired(id, key, rev, leading)
 }
 
-// ShareLocks passes holds and expiries to other nodes while nodes may lack replicas, until ctx ends.
+// ShareLocks passes holds to other nodes while nodes may lack replicas, until ctx ends.
 func (m *Metrics) ShareLocks(ctx context.Context, of *member.Member) {
 	measurer := func(key string) uint64 { return lockMeasurer(of, key) }
 	periodic.Run(ctx, reports.Interval, func() {

@@ -48,6 +48,14 @@ func (p Prefixes[V]) Of[K string | []byte](key K) iter.Seq[V] {
 	}
 }
 
+// Longest returns the value of a key's longest prefix, or the zero value.
+func (p Prefixes[V]) Longest(key string) (value V) {
+	for value = range p.Of(key) {
+		break
+	}
+	return value
+}
+
 // Label returns a prefix as valid UTF-8, with Go's escapes. Different prefixes have different labels.
 func Label(prefix []byte) string {
 	quoted := strconv.Quote(string(prefix))
