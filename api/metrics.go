@@ -190,7 +190,7 @@ func (s *Server) registerMetrics() error {
 	all := append(nodeMetrics(&s.config),
 		s.watches.streams, s.watches.watchers, s.watches.events,
 		s.maintenance.defragmenting, s.maintenance.defragment, s.maintenance.snapshot,
-		s.clients.requests, s.config.Keyspace.Metrics(), s.paths.all, budgetMetrics{s.config.Budgets},
+		s.clients.requests, s.config.Keyspace.Metrics(), s.paths.all, s.config.LockWaits, budgetMetrics{s.config.Budgets},
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "latchkey_password_hashes_total", Help: "Passwords hashed with bcrypt."},
 			func() float64 { return float64(s.passwords.hashes.Load()) }))
 	all = append(all, s.config.LockMetrics.Collectors(s.config.Locks.Waiting)...)

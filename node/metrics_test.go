@@ -478,6 +478,8 @@ var fixed = map[string]float64{
 	// TestLockMetrics in e2e/server moves these.
 	"latchkey_lock_acquires_total": 0, "latchkey_lock_wait_seconds": 0, "latchkey_lock_hold_seconds": 0, "latchkey_lock_waiters": 0,
 	"latchkey_lock_expiries_total": 0, "latchkey_lock_deadlocks_total": 0, "latchkey_lock_force_releases_total": 0,
+	// TestAStuckLockAlertsItsOwner in e2e/deploy moves these.
+	"latchkey_lock_queue_waiters": 0, "latchkey_lock_oldest_wait_seconds": 0, "latchkey_lock_long_waits": 0,
 	// TestRulesHoldForSingleAndGroupedCalls moves this.
 	"latchkey_lock_stream_calls_total": 0,
 	// TestShardListAndMetrics and TestRunningReshard in e2e/server move these.

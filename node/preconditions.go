@@ -106,6 +106,7 @@ func (e *env) measureSettings(cluster *system.Cluster) {
 func (e *env) reportVitals(ctx context.Context) vitals.Report {
 	r := e.vitals.Report(ctx)
 	r.Unmet = e.preconditions.Unmet()
+	r.LongWaits = e.metrics.Waits.Longest()
 	r.Version = config.Version
 	return r
 }

@@ -113,6 +113,7 @@ func (e *env) newServer(l *local, r routed, admin *admin.Service) (*api.Server, 
 		ProgressInterval: c.ProgressInterval, PingMinTime: c.PingMinTime, PingInterval: c.PingInterval,
 		PingTimeout: c.PingTimeout, EnablePprof: c.EnablePprof, ExtensiveMetrics: c.Metrics == config.ExtensiveMetrics,
 		LockMetrics: e.metrics.Locks, Expiries: e.metrics.Expiries, Peers: m.Peers(), SlowRequest: c.SlowRequest,
+		LockWaits: &e.metrics.Waits, LedShards: m.LedShards,
 	}
 	if l.tracer != nil {
 		cfg.Tracing, cfg.CallTracing = l.tracer.Handler(), l.tracer.Calls

@@ -213,11 +213,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} fails more than 5% of acquire requests. Check that it has a quorum and no alarm."
-      - alert: LatchkeyLocksExpiring
-        expr: sum by (job) (increase(latchkey_lock_expiries_total{job=~".*latchkey.*"}[15m])) > 3
+      - alert: LatchkeyLongLockWait
+        # The range bridges a change of the shard's leader. To set the threshold, use latchkey quota set PREFIX --long-wait.
+        expr: max by (job, prefix) (max_over_time(latchkey_lock_long_waits{job=~".*latchkey.*"}[1m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Held locks expire in {{ $labels.job }}. Clients crash or pause, or their TTLs are too short. Run latchkey locks expired."
+          summary: "A lock{{ with $labels.prefix }} under {{ . }}{{ end }} in {{ $labels.job }} has a long wait. Its holder may hang. Run latchkey check, which names both."
+      - alert: LatchkeyLocksExpiring
+        expr: sum by (job, prefix) (increase(latchkey_lock_expiries_total{job=~".*latchkey.*"}[15m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Held locks{{ with $labels.prefix }} under {{ . }}{{ end }} expire in {{ $labels.job }}. Clients crash or pause, or their TTLs are too short. Run latchkey locks expired."
       - alert: LatchkeyDeadlocks
         expr: sum by (job) (increase(latchkey_lock_deadlocks_total{job=~".*latchkey.*"}[15m])) > 0
         labels: {severity: warning}

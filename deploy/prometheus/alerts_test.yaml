@@ -169,6 +169,30 @@ tests:
               summary: Clients of latchkey deadlock. Make them acquire their locks in one order.
       - {alertname: LatchkeyDeadlocks, eval_time: 30m, exp_alerts: []}
 
+  # Only the prefix with the stuck lock alerts, and it does so throughout a change of the leader.
+  - interval: 15s
+    input_series:
+      - {series: 'latchkey_lock_long_waits{job="latchkey", instance="a", prefix="billing/"}', values: 0x3 1x7 stale}
+      - {series: 'latchkey_lock_long_waits{job="latchkey", instance="b", prefix="billing/"}', values: _x14 1x5 0x20}
+      - {series: 'latchkey_lock_long_waits{job="latchkey", instance="a", prefix="orders/"}', values: 0x40}
+      - {series: 'latchkey_lock_expiries_total{job="latchkey", instance="a", prefix="billing/"}', values: 0x40}
+      - {series: 'latchkey_lock_expiries_total{job="latchkey", instance="a", prefix="orders/"}', values: 0+1x40}
+    alert_rule_test:
+      - {alertname: LatchkeyLongLockWait, eval_time: 30s, exp_alerts: []}
+      - alertname: LatchkeyLongLockWait
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: latchkey, prefix: billing/, severity: warning}
+            exp_annotations:
+              summary: A lock under billing/ in latchkey has a long wait. Its holder may hang. Run latchkey check, which names both.
+      - {alertname: LatchkeyLongLockWait, eval_time: 7m, exp_alerts: []}
+      - alertname: LatchkeyLocksExpiring
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {job: latchkey, prefix: orders/, severity: warning}
+            exp_annotations:
+              summary: Held locks under orders/ expire in latchkey. Clients crash or pause, or their TTLs are too short. Run latchkey locks expired.
+
   # The placement driver has time to replace a dead node's replicas.
   - interval: 1m
     input_series:

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -40,14 +39,11 @@ func TestAlertsOfADisaster(t *testing.T) {
 		}
 	}
 
-	dir, addr := t.TempDir(), harness.FreeAddr(t)
+	dir := t.TempDir()
 	write := func(name, text string) { must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)) }
-	write("alerts.yaml", read(t, "deploy/prometheus/alerts.yaml"))
 	write("targets.yaml", fmt.Sprintf("[{targets: [%q, %q, %q]}]", n.addr("n1", "2381"), n.addr("n2", "2381"), n.addr("n3", "2381")))
-	write("prometheus.yml", `{global: {scrape_interval: 1s, evaluation_interval: 1s}, rule_files: [alerts.yaml],
+	addr := startPrometheus(t, dir, `{global: {scrape_interval: 1s, evaluation_interval: 1s}, rule_files: [alerts.yaml],
   scrape_configs: [{job_name: latchkey, file_sd_configs: [{files: [targets.yaml], refresh_interval: 1s}]}]}`)
-	background(t, exec.Command("prometheus", "--config.file="+filepath.Join(dir, "prometheus.yml"),
-		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr))
 	await := func(queries ...string) {
 		t.Helper()
 		eventually(t, func(ctx context.Context) error { return hasNumber(ctx, addr, strings.Join(queries, " and on () ")) })

@@ -82,17 +82,14 @@ func TestDashboard(t *testing.T) {
 	defer cancel()
 	must(t, cluster.Start(start))
 
-	dir, addr, nodes := t.TempDir(), harness.FreeAddr(t), cluster.Endpoints()
+	nodes := cluster.Endpoints()
 	config := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(read(t, "docs/operate/monitoring.md"))[1]
 	const targets = `["10.0.0.1:2381", "10.0.0.2:2381", "10.0.0.3:2381"]`
 	if !strings.Contains(config, targets) {
 		t.Fatalf("the page's configuration has other targets:\n%s", config)
 	}
 	config = strings.NewReplacer(targets, `["`+strings.Join(nodes, `", "`)+`"]`, "15s", "1s").Replace(config)
-	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600))
-	must(t, os.WriteFile(filepath.Join(dir, "alerts.yaml"), []byte(read(t, "deploy/prometheus/alerts.yaml")), 0o600))
-	background(t, exec.Command("prometheus", "--config.file="+filepath.Join(dir, "prometheus.yml"),
-		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr))
+	addr := startPrometheus(t, t.TempDir(), config)
 
 	etcd := harness.Dial(t, nodes...)
 	defer etcd.Close()
@@ -114,6 +111,17 @@ func TestDashboard(t *testing.T) {
 		})
 	}
 	t.Logf("%d queries", len(all))
+}
+
+// startPrometheus runs Prometheus with a configuration and the shipped rules in dir, and returns its address.
+func startPrometheus(t *testing.T, dir, config string) string {
+	t.Helper()
+	addr := harness.FreeAddr(t)
+	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "alerts.yaml"), []byte(read(t, "deploy/prometheus/alerts.yaml")), 0o600))
+	background(t, exec.Command("prometheus", "--config.file="+filepath.Join(dir, "prometheus.yml"),
+		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr))
+	return addr
 }
 
 func hasNumber(ctx context.Context, prometheus, query string) error {

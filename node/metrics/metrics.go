@@ -11,6 +11,7 @@ import (
 
 	"github.com/latchkey-db/latchkey/api/expiries"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/api/lockwaits"
 	"github.com/latchkey-db/latchkey/internal/raft"
 	"github.com/latchkey-db/latchkey/node/config"
 	"github.com/latchkey-db/latchkey/shard"
@@ -29,6 +30,8 @@ type Metrics struct {
 	Registry *prometheus.Registry
 	// Locks are the metrics of the lock API.
 	Locks *lockmetrics.Metrics
+	// Waits has the waits in the shards that the node leads.
+	Waits lockwaits.Board
 	// Expiries has the recent expiries of held locks.
 	Expiries *expiries.Log
 	// ClientExpiry and PeerExpiry are for the certificates of the two kinds of ports.

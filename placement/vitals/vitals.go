@@ -41,6 +41,7 @@ const (
 	RollbackDetected  Metric = "latchkey_rollback_detected"
 	Acquires          Metric = "latchkey_lock_acquires_total"
 	Expiries          Metric = "latchkey_lock_expiries_total"
+	LongWaits         Metric = "latchkey_lock_long_waits"
 	Deadlocks         Metric = "latchkey_lock_deadlocks_total"
 )
 
@@ -50,6 +51,7 @@ var Windows = map[Metric]time.Duration{
 	Detours: 0, ConnectFailing: 0, CertificateExpiry: 0, BackupAge: 0, BackupInterval: 0, RecentRepairs: 0, RepairPending: 0,
 	ProjectedSize: 0, RestoreAge: 0, RollbackDetected: 0, RecoveryBlocked: 0, RecoverySetting: 0, FreeSpace: 0,
 
+	LongWaits:      time.Minute,
 	BudgetRefusals: 2 * time.Minute, BudgetWaiting: 2 * time.Minute,
 	Fsyncs: 5 * time.Minute, Acquires: 5 * time.Minute,
 	LeaderChanges: 15 * time.Minute, Expiries: 15 * time.Minute, Deadlocks: 15 * time.Minute,
@@ -74,6 +76,8 @@ type Report struct {
 	Series map[Metric]map[string]Series `json:"series"`
 	// Unmet has the reason for each series of RecoveryBlocked that is 1.
 	Unmet map[Precondition]string `json:"unmet,omitempty"`
+	// LongWaits describes some of the locks that the metric LongWaits counts.
+	LongWaits []LongWait `json:"long_waits,omitempty"`
 	// Version is the node's release.
 	Version string `json:"version,omitempty"`
 }

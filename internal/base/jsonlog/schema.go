@@ -28,8 +28,8 @@ var kinds = byKey(map[kind]string{
 	integer: `at backup_revision budget_limit bytes cluster_version compacted connections factor fencing_token free_bytes
 		from_version history_bytes led_here log_bytes max needed_bytes next_shard nodes offset omitted quota_bytes refused
 		replica reserve_bytes revision shard shard_count size_bytes snapshot_bytes spans streams successor_revision
-		supported term token ttl_seconds unexamined used waiting writes written_bytes
-		after duration fsync_latency grace held held_at_most pause remaining round_trip silent took`,
+		supported term token ttl_seconds unexamined used waiters waiting writes written_bytes
+		after duration fsync_latency grace held held_at_least held_at_most pause remaining round_trip silent took wait`,
 	boolean: `being_removed discards_old_data here learner log_only needs_snapshot on`,
 	textList: `addresses awaited changed_nodes clients hashes heaviest options peer_urls peers reasons refused_peers
 		registered_peer_urls unreached voters`,

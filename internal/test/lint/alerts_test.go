@@ -16,6 +16,8 @@ var (
 
 	alertRule     = regexp.MustCompile(`(?s)- alert: (\w+)\n.*?summary: "(.*?)"\n`)
 	alertTemplate = regexp.MustCompile(`\{\{.*?\$(?:labels\.)?(\w+).*?\}\}B?`)
+	// alertOptional matches a text that appears only with a label.
+	alertOptional = regexp.MustCompile(`\{\{ with (\S+) \}\}(.*?)\{\{ \. \}\}\{\{ end \}\}`)
 	alertCode     = regexp.MustCompile(`latchkey (check|placement status|locks expired)|etcdctl alarm disarm|--[a-z-]+`)
 	alertPage     = regexp.MustCompile(`docs/operate/([\w-]+\.md)`)
 )
@@ -26,7 +28,7 @@ func alertTable(rules string) string {
 	var b strings.Builder
 	b.WriteString("| Alert | Meaning and remedy |\n|---|---|\n")
 	for _, rule := range alertRule.FindAllStringSubmatch(rules, -1) {
-		summary := alertTemplate.ReplaceAllStringFunc(rule[2], func(template string) string {
+		summary := alertTemplate.ReplaceAllStringFunc(alertOptional.ReplaceAllString(rule[2], "$2{{ $1 }}"), func(template string) string {
 			label := alertTemplate.FindStringSubmatch(template)[1]
 			return cmp.Or(placeholders[label], strings.ToUpper(label))
 		})

@@ -30,13 +30,17 @@ func (userNames) Identify(token string, revision uint64) (auth.Identity, bool) {
 }
 
 // listenAPI serves the process's gRPC API in memory.
-func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) {
+func (p *process) listenAPI(adjust ...func(*api.Config)) (l *bufconn.Listener, stop func(context.Context)) {
 	c, m := p.node.c, p.member
-	server, err := api.NewServer(api.Config{
+	config := api.Config{
 		Keyspace: m.Keyspace, Locks: m.Locks, Router: m.Router, Cluster: m.Service(true), Node: bareNode{},
 		Budgets: m.Budgets, Delivery: m.Delivery, DisableGateway: true,
 		ElectionTimeout: p.election(), RequestTimeout: c.options.timeout(), Log: p.member.DataHost.Log(), Metrics: prometheus.NewRegistry(),
-	})
+	}
+	for _, fn := range adjust {
+		fn(&config)
+	}
+	server, err := api.NewServer(config)
 	if err != nil {
 		c.tb.Fatal(err)
 	}
@@ -46,8 +50,8 @@ func (p *process) listenAPI() (l *bufconn.Listener, stop func(context.Context)) 
 }
 
 // serveAPI is listenAPI with one connection.
-func (p *process) serveAPI() (conn *grpc.ClientConn, stop func()) {
-	l, stopServer := p.listenAPI()
+func (p *process) serveAPI(adjust ...func(*api.Config)) (conn *grpc.ClientConn, stop func()) {
+	l, stopServer := p.listenAPI(adjust...)
 	conn, err := grpc.NewClient("passthrough:///sim", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 	if err != nil {

@@ -32,7 +32,7 @@ func nearlyAlerting() Survey {
 		vitals.BudgetRefusals: {"memory": {Value: 9}}, vitals.BudgetWaiting: {"memory": {Mean: 0.9}},
 		vitals.BackupAge: {"": {Value: 7200}}, vitals.BackupInterval: {"": {Value: 3600}},
 		vitals.Acquires: {"granted": {Increase: 95, Earlier: 95}, "failed": {Increase: 5, Earlier: 5}},
-		vitals.Expiries: {"": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}},
+		vitals.Expiries: {"": {Increase: 2}, "a/": {Increase: 2}}, vitals.Deadlocks: {"": {Value: 9}}, vitals.LongWaits: {"": {}},
 		vitals.ProjectedSize: {"": {Value: 100}}, vitals.RestoreAge: {"": {Value: 86400}}, vitals.RecoverySetting: {vitals.AutoRestore: {Value: 1}},
 		vitals.RecoveryBlocked: nil, vitals.RollbackDetected: nil, vitals.LinksSlow: nil, vitals.SpaceLevel: nil, vitals.OutOfSpace: nil,
 		vitals.RecentRepairs: nil, vitals.RepairPending: nil, vitals.HasLeader: nil, vitals.DiskSlow: nil, vitals.SnapshotNeeds: nil, vitals.Detours: nil, vitals.BackupFailures: nil,
@@ -118,6 +118,7 @@ var alertCases = map[string]struct {
 	"RecoverySettingsDiffer": {"!= min", lacksAutoRestore, "n1 and n2 differ in --auto-restore"},
 	"AcquiresFailing":        {"> 0.05", reads(vitals.Acquires, "failed", series{Increase: 6, Earlier: 6}), "6 of 101 acquire"},
 	"LocksExpiring":          {"> 3", reads(vitals.Expiries, "", series{Increase: 3}), "3 held locks expired"},
+	"LongLockWait":           {"> 0", awaits(1, vitals.LongWait{Lock: "ledger", Wait: time.Minute}), "has been awaited for 1m0s"},
 	"Deadlocks":              {"> 0", reads(vitals.Deadlocks, "", series{Increase: 1}), "deadlocked"},
 }
 

@@ -1,9 +1,16 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
@@ -12,6 +19,9 @@ const (
 	failedShare  = 0.05
 	manyExpiries = 3
 )
+
+// maxNamed bounds the warnings that name a lock, and those that name a prefix.
+const maxNamed = 10
 
 func (c *checking) checkLocks() {
 	var failed vitals.Series
@@ -25,12 +35,93 @@ func (c *checking) checkLocks() {
 		}
 		to.add(fmt.Sprintf("%.0f of %.0f acquire requests failed in the last 5 minutes", failed.Increase, all.Increase), "see the clients' errors and the nodes' logs")
 	}
-	if n := c.sum(vitals.Expiries).Increase; n >= manyExpiries {
-		const remedy = "look for clients that crash or pause, or raise their TTLs"
-		c.warnings.addLinked(fmt.Sprintf("%.0f held locks expired in the last 15 minutes", n), "run latchkey locks expired, and "+remedy,
-			&latchkeyv1.ConsoleRemedy{Text: remedy, Page: latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES})
-	}
+	c.checkLongWaits()
+	c.checkExpiries()
 	if c.sum(vitals.Deadlocks).Increase > 0 {
 		c.warnings.add("clients deadlocked in the last 15 minutes", "make them acquire their locks in one order")
+	}
+}
+
+// checkLongWaits names the locks with the longest waits, and counts the others.
+func (c *checking) checkLongWaits() {
+	var waits []vitals.LongWait
+	for _, p := range c.Probes {
+		waits = append(waits, p.Vitals.LongWaits...)
+	}
+	slices.SortFunc(waits, func(a, b vitals.LongWait) int {
+		return cmp.Or(cmp.Compare(b.Wait, a.Wait), strings.Compare(a.Lock, b.Lock))
+	})
+	// A shard's former leader reports its locks until its next round.
+	all, seen := int(c.sum(vitals.LongWaits).Value), make(map[string]bool)
+	waits = slices.DeleteFunc(waits, func(w vitals.LongWait) bool {
+		repeated := seen[w.Lock]
+		seen[w.Lock] = true
+		if repeated {
+			all--
+		}
+		return repeated
+	})
+	vitals.AlternateTenants(waits, func(w vitals.LongWait) string { return w.Prefix })
+	waits = waits[:min(len(waits), maxNamed)]
+	const normal = "if such waits are normal, raise or turn off the threshold with latchkey quota set PREFIX --long-wait"
+	for _, w := range waits {
+		c.warnings.addLinked(describeWait(w), "run latchkey locks show with its name, and stop the holder if it hangs; "+normal,
+			&latchkeyv1.ConsoleRemedy{Text: "stop the holder if it hangs", Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS, Prefix: searchPrefix(w.Prefix, w.Lock), Lock: w.Lock})
+	}
+	if others := all - len(waits); others > 0 && len(waits) == maxNamed {
+		c.warnings.addLinked(fmt.Sprintf("further locks with a long wait: %d", others), "run latchkey locks ls --by-wait",
+			&latchkeyv1.ConsoleRemedy{Text: "sort the locks by their longest wait", Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS})
+	}
+}
+
+// searchPrefix returns the prefix of a quota if a list of it includes a lock. The quota of "a/" also covers the lock "a".
+func searchPrefix(prefix, lock string) string {
+	if !strings.HasPrefix(lock, prefix) {
+		return ""
+	}
+	return prefix
+}
+
+func describeWait(w vitals.LongWait) string {
+	waiters := "1 waiter"
+	if w.Waiters != 1 {
+		waiters = fmt.Sprintf("%d waiters", w.Waiters)
+	}
+	text := fmt.Sprintf("the lock %q has been awaited for %v, and has %s", bounded.Excerpt(w.Lock), w.Wait.Truncate(time.Second), waiters)
+	switch {
+	case w.Delayed:
+		return text + "; a lock delay or minimum hold blocks it"
+	case w.Holders == 0:
+		return text
+	case w.HeldAtLeast:
+		text += fmt.Sprintf("; %q has held it for at least %v", w.Holder, w.Held.Truncate(time.Second))
+	default:
+		text += fmt.Sprintf("; %q has held it for %v", w.Holder, w.Held.Truncate(time.Second))
+	}
+	if w.Holders > 1 {
+		text += fmt.Sprintf(", as the oldest of %d holders", w.Holders)
+	}
+	return text
+}
+
+// checkExpiries warns of the prefixes with the most expiries.
+func (c *checking) checkExpiries() {
+	counts := make(map[string]float64)
+	for _, p := range c.Probes {
+		for label, s := range p.Vitals.Series[vitals.Expiries] {
+			counts[label] += s.Increase
+		}
+	}
+	maps.DeleteFunc(counts, func(_ string, n float64) bool { return n < manyExpiries })
+	most := slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(cmp.Compare(counts[b], counts[a]), strings.Compare(a, b)) })
+	const remedy = "look for clients that crash or pause, or raise their TTLs"
+	for _, label := range most[:min(len(most), maxNamed)] {
+		under := ""
+		if label != "" {
+			under = ` under "` + label + `"`
+		}
+		prefix, _ := strconv.Unquote(`"` + label + `"`) // the inverse of keys.Label
+		c.warnings.addLinked(fmt.Sprintf("%.0f held locks%s expired in the last 15 minutes", counts[label], under), "run latchkey locks expired, and "+remedy,
+			&latchkeyv1.ConsoleRemedy{Text: remedy, Page: latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES, Prefix: strings.ToValidUTF8(prefix, "")})
 	}
 }

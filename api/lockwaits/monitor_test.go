@@ -1,0 +1,315 @@
+package lockwaits
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
+	"github.com/latchkey-db/latchkey/api/lockmetrics"
+	"github.com/latchkey-db/latchkey/internal/base/keys"
+	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/internal/format/quota"
+	"github.com/latchkey-db/latchkey/lock"
+	"github.com/latchkey-db/latchkey/mvcc"
+	"github.com/latchkey-db/latchkey/router"
+)
+
+// node is a monitor over one store, whose rounds the test runs.
+type node struct {
+	t       testing.TB
+	monitor Monitor
+	db      *pebble.DB
+	store   *mvcc.Store
+	keys    keys.Span
+	log     strings.Builder
+	// written has the time of each revision. Those before started have an unknown age.
+	written   map[int64]time.Time
+	started   time.Time
+	lastLease int64
+	// unreadable makes the reads of whole queues fail.
+	unreadable bool
+}
+
+func run(t *testing.T, test func(*node)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(newNode(t)) })
+}
+
+func newNode(tb testing.TB) *node {
+	tb.Helper()
+	n := &node{t: tb, written: make(map[int64]time.Time), started: time.Now(), lastLease: 1 << 50}
+	var err error
+	n.db, err = pebble.Open("", &pebble.Options{FS: vfs.NewMem()})
+	n.must(err)
+	tb.Cleanup(func() { n.must(n.db.Close()) })
+	n.store, err = mvcc.Open(n.db, []byte("s"))
+	n.must(err)
+	metrics := lockmetrics.New()
+	table := quota.Table{}.With(quota.Quota{Prefix: []byte("fast/"), LongWaitMs: 10_000}).With(quota.Quota{Prefix: []byte("off/"), LongWaitMs: quota.NeverLong})
+	metrics.FollowQuotas(func() quota.Table { return table })
+	n.monitor = Monitor{
+		Board: new(Board), Shards: func() []Shard { return []Shard{{n.store, n.keys}} }, Read: n.read, Locks: n, Timeline: (*timeline)(n),
+		TenantOf: metrics.TenantOf, Describe: describe, Logger: slog.New(slog.NewTextHandler(&n.log, nil)),
+	}
+	return n
+}
+
+func (n *node) must(err error) {
+	n.t.Helper()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// anyLease is a table in which every lease exists.
+type anyLease struct{}
+
+func (anyLease) Exists(int64) bool    { return true }
+func (anyLease) Attach(int64, []byte) {}
+func (anyLease) Detach(int64, []byte) {}
+
+type timeline node
+
+func (l *timeline) Age(rev int64, now time.Time) (time.Duration, bool) {
+	if l.written[rev].Before(l.started) {
+		return now.Sub(l.started), false
+	}
+	return now.Sub(l.written[rev]), true
+}
+
+func (*node) Age(at lock.Epoch) time.Duration {
+	if at == 0 {
+		return 0
+	}
+	return time.Since(time.UnixMilli(int64(at)))
+}
+
+func (n *node) QueueAt(context.Context, string, int64) (*lock.Queue, error) {
+	if n.unreadable {
+		return nil, errors.New("no leader")
+	}
+	return &lock.Queue{Entries: []lock.Standing{{Holds: true}}}, nil
+}
+
+func describe(context.Context, *lock.Queue, *lock.Standing, time.Time) *latchkeyv1.Place {
+	return &latchkeyv1.Place{HolderName: "web:7", FencingToken: 2, HeldMs: new(int64(90_000)), Value: "secret"}
+}
+
+func (n *node) read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
+	v := n.store.View()
+	defer v.Close()
+	return v.Range(ctx, q.Range)
+}
+
+func (n *node) apply(command func(*mvcc.Writer) error) {
+	b := n.db.NewBatch()
+	defer b.Close()
+	w := n.store.NewWriter(b, anyLease{})
+	err := command(w)
+	n.written[w.Rev()] = time.Now()
+	n.must(errors.Join(err, w.Finish(), b.Commit(pebble.NoSync)))
+	w.Publish()
+}
+
+func (n *node) put(key string, lease int64, value []byte) {
+	n.apply(func(w *mvcc.Writer) error {
+		_, err := w.Put(&pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}, mvcc.Opts{})
+		return err
+	})
+}
+
+// join adds entries to a queue, and returns the key of the last.
+func (n *node) join(name string, values ...[]byte) (key string) {
+	for _, value := range values {
+		n.lastLease++
+		key = fmt.Sprintf("%s/%x", name, n.lastLease)
+		n.put(key, n.lastLease, value)
+	}
+	return key
+}
+
+func (n *node) leave(key string) {
+	n.apply(func(w *mvcc.Writer) error {
+		_, err := w.DeleteRange(&pb.DeleteRangeRequest{Key: []byte(key)}, mvcc.Opts{})
+		return err
+	})
+}
+
+// after runs a round after a pause.
+func (n *node) after(pause time.Duration) *result {
+	time.Sleep(pause)
+	m := &n.monitor
+	m.Board.publish(m.measure(n.t.Context(), m.findQueues(n.t.Context())))
+	return m.Board.current()
+}
+
+func (n *node) lines() int { return strings.Count(n.log.String(), "\n") }
+
+var (
+	mutex     []byte
+	candidate = []byte("10.0.0.1")
+	exclusive = (&queue.Entry{Mode: queue.Exclusive, Metadata: strings.Repeat("m", 200)}).Value()
+	shared    = (&queue.Entry{Mode: queue.Shared}).Value()
+	oneOfTwo  = (&queue.Entry{Permits: 1, Of: 2}).Value()
+	standby   = (&queue.Entry{Mode: queue.Exclusive, Standby: true}).Value()
+	auxiliary = (&queue.Entry{Mode: queue.Exclusive, Auxiliary: true}).Value()
+)
+
+func TestEveryKindOfQueue(t *testing.T) {
+	for name, c := range map[string]struct {
+		fill             func(n *node)
+		locks, elections int
+	}{
+		"a holder alone":        {func(n *node) { n.join("l", exclusive) }, 0, 0},
+		"the lock API":          {func(n *node) { n.join("l", exclusive, exclusive, exclusive) }, 2, 0},
+		"a mutex":               {func(n *node) { n.join("l", mutex, mutex) }, 1, 0},
+		"an election":           {func(n *node) { n.join("l", candidate, candidate, candidate) }, 0, 2},
+		"a standby":             {func(n *node) { n.join("l", standby, standby, mutex) }, 1, 1},
+		"readers":               {func(n *node) { n.join("l", shared, shared, shared) }, 0, 0},
+		"a reader after writer": {func(n *node) { n.join("l", shared, shared, exclusive, shared) }, 2, 0},
+		"a semaphore":           {func(n *node) { n.join("l", oneOfTwo, oneOfTwo, oneOfTwo) }, 1, 0},
+		"a holder's delay key":  {func(n *node) { n.put(n.join("l", exclusive)+"-ab", 7, auxiliary) }, 0, 0},
+		"a nested lock":         {func(n *node) { n.join("l", mutex); n.join("l/5", mutex) }, 0, 0},
+		"other leased keys":     {func(n *node) { n.join("l", mutex); n.put("l/abc", 7, nil); n.put("l/host", 7, nil) }, 0, 0},
+		"negative leases":       {func(n *node) { n.put("l/-7", -7, nil); n.put("l/-8", -8, nil) }, 1, 0},
+		"a minimum hold":        {func(n *node) { n.put("l/7-hold-ABCDEFGHIJKLMNOP", 8, auxiliary); n.join("l", mutex) }, 1, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(n *node) {
+				c.fill(n)
+				want := totals{waiters: [kinds]int{c.locks, c.elections}, long: min(c.locks, 1)}
+				for k, count := range want.waiters {
+					if count > 0 {
+						want.oldest[k] = time.Hour
+					}
+				}
+				if got := *n.after(time.Hour).tenants[""]; got != want {
+					n.t.Errorf("got %+v, want %+v", got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestEachPrefixHasItsThresholdAndEachLockOneLine(t *testing.T) {
+	run(t, func(n *node) {
+		waiter := n.join("fast/a", exclusive, exclusive)
+		n.join("off/a", mutex, mutex)
+		n.join("other", mutex, mutex)
+		for _, step := range []struct {
+			pause       time.Duration
+			fast, other int
+		}{{9 * time.Second, 0, 0}, {time.Second, 1, 0}, {50 * time.Second, 1, 1}, {time.Hour, 1, 1}} {
+			r := n.after(step.pause)
+			if r.tenants["fast/"].long != step.fast || r.tenants[""].long != step.other || r.tenants["off/"].long != 0 || n.lines() != step.fast+step.other {
+				n.t.Fatalf("after %v: %+v, and the log:\n%s", step.pause, r.longest, &n.log)
+			}
+		}
+		const line = "lock=fast/a waiters=1 wait=10s holder=web:7 token=2 held=1m30s"
+		if log := n.log.String(); !strings.Contains(log, line) || strings.Contains(log, "secret") {
+			n.t.Errorf("the log is:\n%s", log)
+		}
+		if w := n.monitor.Board.Longest()[0]; w.Lock != "fast/a" || w.Held != time.Hour+140*time.Second {
+			n.t.Errorf("the longest is %+v", w)
+		}
+
+		n.leave(waiter)
+		if r := n.after(minPause); r.tenants["fast/"] != nil {
+			n.t.Errorf("without a waiter: %+v", r.tenants["fast/"])
+		}
+		n.join("fast/a", exclusive)
+		if n.after(time.Minute); n.lines() != 3 {
+			n.t.Errorf("a second incident is not logged:\n%s", &n.log)
+		}
+	})
+}
+
+func TestWaitersThatRetryRevealOnlyAStuckHolder(t *testing.T) {
+	run(t, func(n *node) {
+		n.join("stuck", exclusive)
+		n.join("fast/pool", oneOfTwo) // one permit stays taken, while the other moves
+		busy, permit := n.join("fast/busy", exclusive), n.join("fast/pool", oneOfTwo)
+		for round := range 20 {
+			retry, nextHolder, nextPermit := n.join("stuck", exclusive), n.join("fast/busy", exclusive), n.join("fast/pool", oneOfTwo)
+			r := n.after(minPause)
+			if got := r.tenants[""]; (got.long == 1) != (round >= 12) || got.oldest[forLock] != minPause || r.tenants["fast/"].long != 0 {
+				n.t.Fatalf("round %d: %+v", round, r.longest)
+			}
+			for _, key := range []string{retry, busy, permit} {
+				n.leave(key)
+			}
+			busy, permit = nextHolder, nextPermit
+		}
+	})
+}
+
+func TestARestartKeepsTheAgesThatEntriesRecord(t *testing.T) {
+	run(t, func(n *node) {
+		n.join("fast/a", exclusive, (&queue.Entry{Asked: queue.Epoch(time.Now().UnixMilli())}).Value())
+		n.join("mutex", mutex, mutex)
+		time.Sleep(time.Hour)
+		n.started = time.Now()
+		if r := n.after(time.Minute); r.tenants["fast/"].oldest[forLock] != 61*time.Minute || r.tenants[""].oldest[forLock] != time.Minute {
+			n.t.Errorf("got %+v", r.longest)
+		}
+	})
+}
+
+func TestManyStuckLocksAreNamedAFewAtATime(t *testing.T) {
+	run(t, func(n *node) {
+		const stuck = 3*maxNamed - 1
+		for i := range stuck {
+			n.join(fmt.Sprint("l", i), mutex, mutex)
+		}
+		time.Sleep(time.Hour)
+		n.join("fast/a", mutex, mutex)
+		n.unreadable = true
+		for _, lines := range []int{maxNamed, 2 * maxNamed, 3 * maxNamed, 3 * maxNamed} {
+			r := n.after(10 * time.Second)
+			if r.tenants[""].long != stuck || len(r.longest) != maxNamed || r.longest[1].Lock != "fast/a" || n.lines() != lines {
+				n.t.Fatalf("%d lines, want %d; named %+v", n.lines(), lines, r.longest)
+			}
+		}
+	})
+}
+
+func TestADividedQueueCountsOnce(t *testing.T) {
+	run(t, func(n *node) {
+		n.put("l/9", 9, nil)
+		n.put("l/1", 1, nil)
+		for _, shard := range []struct {
+			keys    keys.Span
+			waiters int
+		}{{keys.Span{End: []byte("l/5")}, 0}, {keys.Span{Start: []byte("l/5")}, 1}} {
+			n.keys, n.monitor.scans = shard.keys, nil
+			if got := n.after(minPause).tenants[""].waiters[forLock]; got != shard.waiters {
+				n.t.Errorf("%v has %d waiters", shard.keys, got)
+			}
+		}
+	})
+}
+
+func BenchmarkRound(b *testing.B) {
+	for _, c := range []struct{ locks, entries int }{{1_000_000, 1}, {10_000, 3}} {
+		b.Run(fmt.Sprintf("%d locks of %d entries", c.locks, c.entries), func(b *testing.B) {
+			n := newNode(b)
+			for i := range c.locks * c.entries {
+				n.join(fmt.Sprint("l/", i*7919%c.locks), exclusive)
+			}
+			for b.Loop() {
+				n.monitor.scans = nil
+				n.after(0)
+			}
+		})
+	}
+}
