@@ -40,11 +40,12 @@ type consoleRemedyJSON struct {
 }
 
 var consolePages = map[latchkeyv1.ConsoleRemedy_Page]string{
-	latchkeyv1.ConsoleRemedy_PAGE_LOCKS:    "locks",
-	latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES: "expiries",
-	latchkeyv1.ConsoleRemedy_PAGE_SHARDS:   "shards",
-	latchkeyv1.ConsoleRemedy_PAGE_LOAD:     "load",
-	latchkeyv1.ConsoleRemedy_PAGE_USAGE:    "usage",
+	latchkeyv1.ConsoleRemedy_PAGE_UNSPECIFIED: "",
+	latchkeyv1.ConsoleRemedy_PAGE_LOCKS:       "locks",
+	latchkeyv1.ConsoleRemedy_PAGE_EXPIRIES:    "expiries",
+	latchkeyv1.ConsoleRemedy_PAGE_SHARDS:      "shards",
+	latchkeyv1.ConsoleRemedy_PAGE_LOAD:        "load",
+	latchkeyv1.ConsoleRemedy_PAGE_USAGE:       "usage",
 }
 
 type checkedMemberJSON struct {
