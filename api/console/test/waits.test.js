@@ -43,6 +43,31 @@ test("the list starts with the longest wait, and a standby's wait does not count
   await checkLooks(page);
 });
 
+test("among 10,000 locks and 100 elections, one click leads a read-only user from the warning to the stuck holder", async (t) => {
+  const node = await startNode(t, "--bcrypt-cost", "4");
+  for (const prefix of ["pay/", "leaders/"]) await node.call("/api/v1/quotas/set", { prefix, long_wait_ms: 1000 });
+  await node.enableAuth({ oncall: [] });
+  await node.allowReadingAll("oncall");
+  const range = (length) => Array.from({ length }, (_, i) => i);
+  const { session_id } = await node.call("/api/v1/sessions", { ttl_ms: 3_600_000 });
+  await Promise.all(range(100).map(async (i) => {
+    for (const host of ["web-1", "web-2"]) await join(node, "/v3/election/campaign", `leaders/${i}`, { value: base64(host) });
+    for (const half of ["a", "b"]) await node.call("/api/v1/locks/acquire", { session_id, keys: range(50).map((j) => `pay/${half}${i}-${j}`) });
+  }));
+  await node.acquire("pay/stuck", "", { holder_name: "pay-3:4711" });
+  await node.enqueue("pay/stuck", "blocked");
+
+  const page = await open(t, node);
+  await logIn(page, "oncall");
+  await page.getByRole("link", { name: "Show the lock", exact: true }).click();
+  assert.deepEqual(await page.locator("#banners bdi").allTextContents(), ["pay/stuck", "pay-3:4711"]);
+  await eventually(clients(page, "holders"), ["pay-3:4711"]);
+  await see(page.locator(".holders"), /Held for\s*[\dm ]+s/);
+  await eventually(async () => (await rows(page, "Locks", 0, 1)())[0], "pay/stuck|pay-3:4711");
+  assert.equal(await page.getByLabel("Name prefix").inputValue(), "pay/");
+  await checkLooks(page);
+});
+
 test("the list does not count a holder's wait as time held", async (t) => {
   const node = await startNode(t);
   const page = await open(t, node);
