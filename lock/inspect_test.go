@@ -39,7 +39,11 @@ func TestListByHolder(t *testing.T) {
 			r.TTL, r.Wait = time.Hour, time.Hour
 			e.acquire(&r)
 		}
-		for order, want := range map[Order][]string{ByName: {"b 1+0", "c 2+1", "c/d 1+0"}, ByWaiters: {"c 2+1", "b 1+0", "c/d 1+0"}} {
+		for order, want := range map[Order][]string{
+			ByName:    {"b 1+0", "c 2+1", "c/d 1+0"},
+			ByWaiters: {"c 2+1", "b 1+0", "c/d 1+0"},
+			ByWait:    {"c 2+1", "b 1+0", "c/d 1+0"},
+		} {
 			var got []string
 			for r := (ListRequest{Holder: "web-", Limit: 2, Order: order}); ; {
 				page, err := e.List(e.ctx(), &r)
