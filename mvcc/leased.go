@@ -23,6 +23,14 @@ func (d LeasedDirectory) Name() []byte { return d.items[0].directory() }
 // Len returns the number of keys.
 func (d LeasedDirectory) Len() int { return len(d.items) }
 
+// Modified returns the newest mod revision of the keys. If neither it nor Len has changed, the keys are the same.
+func (d LeasedDirectory) Modified() (rev int64) {
+	for _, it := range d.items {
+		rev = max(rev, it.mod)
+	}
+	return rev
+}
+
 // ByCreation calls fn for the keys that wanted accepts, in the order of their create revisions. It loads only their values, one at a time.
 func (d LeasedDirectory) ByCreation(wanted func(key []byte, lease int64) bool, fn func(*mvccpb.KeyValue)) error {
 	slices.SortStableFunc(d.items, func(a, b *item) int { return cmp.Compare(a.create, b.create) })

@@ -42,8 +42,10 @@ type Monitor struct {
 	Board  *Board
 	Shards func() []Shard
 	// Read serves a query with the server's permissions.
-	Read     func(context.Context, router.Query) (*pb.RangeResponse, error)
-	Locks    Locks
+	Read  func(context.Context, router.Query) (*pb.RangeResponse, error)
+	Locks Locks
+	// Revision returns the cluster's revision. That of an idle shard may have been compacted.
+	Revision func(context.Context) (int64, error)
 	Timeline lock.Timeline
 	TenantOf func(queue string) lockmetrics.Tenant
 	// Describe returns a queue entry with its details as of a time.
@@ -51,13 +53,13 @@ type Monitor struct {
 	Logger   *slog.Logger
 
 	// scans and awaited are those of the last round. awaited has the locks with waiters, by the prefix of their keys.
-	scans   map[*mvcc.Store]*shardScan
+	scans   map[*mvcc.Store]shardScan
 	awaited map[string]*awaited
 }
 
 // awaited is a lock that has had waiters in consecutive rounds.
 type awaited struct {
-	contended
+	summary
 
 	tenant lockmetrics.Tenant
 	// since is the first of the rounds that have seen the present holders.
@@ -82,25 +84,28 @@ func (m *Monitor) Run(ctx context.Context) {
 }
 
 // findQueues returns the contended queues of the shards that this node leads.
-func (m *Monitor) findQueues(ctx context.Context) (queues []contended) {
+func (m *Monitor) findQueues(ctx context.Context) (queues []summary) {
 	shards := m.Shards()
-	scans := make(map[*mvcc.Store]*shardScan, len(shards))
+	scans := make(map[*mvcc.Store]shardScan, len(shards))
 	for _, shard := range shards {
 		scan, err := scanShard(ctx, shard, m.scans[shard.Store])
 		if err != nil {
 			continue // the replica is being replaced or removed, or the node stops
 		}
 		scans[shard.Store] = scan
-		queues = append(queues, scan.queues...)
 	}
 	m.scans = scans
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	for _, shard := range shards {
-		if scan := scans[shard.Store]; scan != nil {
-			for _, prefix := range scan.divided {
-				queues = m.readDivided(ctx, queues, shard, prefix)
+		for _, found := range scans[shard.Store].queues {
+			q := found.summary
+			if found.divided && q.granted != 0 {
+				q = m.readDivided(ctx, shard, q.prefix)
+			}
+			if q.hasWaiters() {
+				queues = append(queues, q)
 			}
 		}
 	}
@@ -108,7 +113,7 @@ func (m *Monitor) findQueues(ctx context.Context) (queues []contended) {
 }
 
 // measure turns the queues of a round into its result.
-func (m *Monitor) measure(ctx context.Context, queues []contended) *result {
+func (m *Monitor) measure(ctx context.Context, queues []summary) *result {
 	now, r := time.Now(), newResult()
 	current := make(map[string]*awaited, len(m.awaited))
 	var long []*awaited
@@ -142,7 +147,7 @@ func (m *Monitor) measure(ctx context.Context, queues []contended) *result {
 }
 
 // follow returns the state of a lock with waiters, updated for this round.
-func (m *Monitor) follow(q contended, now time.Time) *awaited {
+func (m *Monitor) follow(q summary, now time.Time) *awaited {
 	a := m.awaited[q.prefix]
 	if a == nil {
 		a = new(awaited)
@@ -150,7 +155,7 @@ func (m *Monitor) follow(q contended, now time.Time) *awaited {
 	if a.granted != q.granted {
 		a.since, a.holder = now, nil
 	}
-	a.contended = q
+	a.summary = q
 	return a
 }
 

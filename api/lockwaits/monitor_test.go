@@ -59,7 +59,7 @@ func newNode(tb testing.TB) *node {
 	metrics.FollowQuotas(func() quota.Table { return table })
 	n.monitor = Monitor{
 		Board: new(Board), Shards: func() []Shard { return []Shard{{n.store, n.keys}} }, Read: n.read, Locks: n, Timeline: (*timeline)(n),
-		TenantOf: metrics.TenantOf, Describe: describe, Logger: slog.New(slog.NewTextHandler(&n.log, nil)),
+		Revision: func(context.Context) (int64, error) { return 0, nil }, TenantOf: metrics.TenantOf, Describe: describe, Logger: slog.New(slog.NewTextHandler(&n.log, nil)),
 	}
 	return n
 }
@@ -299,15 +299,23 @@ func TestADividedQueueCountsOnce(t *testing.T) {
 	})
 }
 
+// Between two rounds, one lock in ten changes.
 func BenchmarkRound(b *testing.B) {
-	for _, c := range []struct{ locks, entries int }{{1_000_000, 1}, {10_000, 3}} {
+	for _, c := range []struct{ locks, entries int }{{100_000, 1}, {10_000, 3}} {
 		b.Run(fmt.Sprintf("%d locks of %d entries", c.locks, c.entries), func(b *testing.B) {
-			n := newNode(b)
+			n, newest := newNode(b), make([]string, c.locks)
 			for i := range c.locks * c.entries {
-				n.join(fmt.Sprint("l/", i*7919%c.locks), exclusive)
+				lock := i * 7919 % c.locks
+				newest[lock] = n.join(fmt.Sprint("l/", lock), exclusive)
 			}
+			n.after(0)
 			for b.Loop() {
-				n.monitor.scans = nil
+				b.StopTimer()
+				for lock := 0; lock < c.locks; lock += 10 {
+					n.leave(newest[lock])
+					newest[lock] = n.join(fmt.Sprint("l/", lock), exclusive)
+				}
+				b.StartTimer()
 				n.after(0)
 			}
 		})

@@ -58,15 +58,10 @@ func (m *Monitor) describe(ctx context.Context, a *awaited) vitals.LongWait {
 	name := strings.TrimSuffix(a.prefix, "/")
 	w := vitals.LongWait{Lock: name[:min(len(name), lock.MaxName)], Prefix: a.tenant.Prefix, Wait: a.wait, Waiters: a.waiting[forLock].count}
 	if a.holder == nil {
-		q, err := m.Locks.QueueAt(ctx, name, a.rev)
-		if err != nil {
-			return w
-		}
-		holders := q.Holders()
-		a.holder = &holder{count: len(holders), at: time.Now()}
-		if len(holders) > 0 {
-			a.holder.place = m.Describe(ctx, q, &holders[0], a.holder.at)
-		}
+		a.holder = m.readHolder(ctx, name)
+	}
+	if a.holder == nil {
+		return w
 	}
 	p := a.holder.place
 	if p == nil {
@@ -77,6 +72,24 @@ func (m *Monitor) describe(ctx context.Context, a *awaited) vitals.LongWait {
 	w.Held = time.Duration(max(p.GetHeldMs(), p.GetHeldAtLeastMs()))*time.Millisecond + time.Since(a.holder.at)
 	w.HeldAtLeast = p.HeldMs == nil
 	return w
+}
+
+// readHolder returns nil if it cannot read the queue.
+func (m *Monitor) readHolder(ctx context.Context, name string) *holder {
+	rev, err := m.Revision(ctx)
+	if err != nil {
+		return nil
+	}
+	q, err := m.Locks.QueueAt(ctx, name, rev)
+	if err != nil {
+		return nil
+	}
+	holders := q.Holders()
+	h := &holder{count: len(holders), at: time.Now()}
+	if len(holders) > 0 {
+		h.place = m.Describe(ctx, q, &holders[0], h.at)
+	}
+	return h
 }
 
 // log omits the value that etcd's API wrote, which may be any data.

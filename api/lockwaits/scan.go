@@ -32,15 +32,16 @@ const (
 	kinds
 )
 
-// contended summarizes a queue that has waiters.
-type contended struct {
-	// prefix is that of the queue's keys, and rev the revision at which it was read.
+// summary describes a queue.
+type summary struct {
+	// prefix is that of the queue's keys.
 	prefix string
-	rev    int64
 	// granted is the newest holder's token. It changes with every grant.
 	granted int64
 	waiting [kinds]waiting
 }
+
+func (s *summary) hasWaiters() bool { return s.waiting[forLock].count+s.waiting[forElection].count > 0 }
 
 // waiting describes the waiters of one kind.
 type waiting struct {
@@ -52,15 +53,15 @@ type waiting struct {
 
 // summarizer builds a summary from the keys under its prefix, in the order of their create revisions.
 type summarizer struct {
-	contended
+	summary
 
 	holders *queue.Queue
 	// blocked is set after the first key that does not hold the lock.
 	blocked bool
 }
 
-func newSummarizer(prefix string, rev int64) *summarizer {
-	return &summarizer{prefix: prefix, rev: rev, holders: queue.New(nil)}
+func newSummarizer(prefix string) *summarizer {
+	return &summarizer{prefix: prefix, holders: queue.New(nil)}
 }
 
 func (s *summarizer) add(kv *mvccpb.KeyValue) {
@@ -88,14 +89,6 @@ func (s *summarizer) add(kv *mvccpb.KeyValue) {
 	w.count++
 }
 
-// appendTo appends the summary if the queue has waiters.
-func (s *summarizer) appendTo(queues []contended) []contended {
-	if s.waiting[forLock].count+s.waiting[forElection].count == 0 {
-		return queues
-	}
-	return append(queues, s.contended)
-}
-
 // mayBeQueued reports whether a key is named like a queue entry, or like the lock-delay key or hold key of one.
 func mayBeQueued(key []byte, _ int64) bool {
 	name := bytes.TrimPrefix(key[len(keys.Directory(key)):], []byte("-")) // a lease's ID may be negative
@@ -104,63 +97,74 @@ func mayBeQueued(key []byte, _ int64) bool {
 	return err == nil
 }
 
-// shardScan has the queues of one state of a shard.
+// shardScan has the queues of one state of a shard, except those that can have no waiter.
 type shardScan struct {
-	// rev and size identify the state.
-	rev  int64
-	size int
-	// queues are those that lie within the shard.
-	queues []contended
-	// divided has the prefixes of the queues that have entries here, and may have more on other shards.
-	divided []string
+	state state
+	// queues is keyed by prefix.
+	queues map[string]*scanned
 }
 
-// scanShard finds the contended queues of a shard. It returns last, which may be nil, if the shard has not changed since.
-func scanShard(ctx context.Context, shard Shard, last *shardScan) (*shardScan, error) {
+// state tells whether some keys have changed: a write raises rev, and a deletion lowers size.
+type state struct {
+	rev  int64
+	size int
+}
+
+// scanned summarizes a queue's keys in one shard. It is immutable.
+type scanned struct {
+	summary
+
+	state state
+	// divided says that the queue may have more keys in other shards.
+	divided bool
+}
+
+// scanShard finds the queues of a shard. It takes whatever has not changed from last, because loading values is slow.
+func scanShard(ctx context.Context, shard Shard, last shardScan) (shardScan, error) {
 	view := shard.Store.View()
 	defer view.Close()
-	if last != nil && last.rev == view.Rev() && last.size == view.Len() {
+	current := state{view.Rev(), view.Len()}
+	if current == last.state {
 		return last, nil
 	}
-	scan := &shardScan{rev: view.Rev(), size: view.Len()}
+	queues := make(map[string]*scanned, len(last.queues))
 	err := view.EachLeasedDirectory(shard.Keys, func(d mvcc.LeasedDirectory) error {
 		divided := bytes.HasPrefix(shard.Keys.Start, d.Name()) || bytes.HasPrefix(shard.Keys.End, d.Name())
 		if d.Len() == 1 && !divided || len(d.Name()) == len("/") {
 			return nil
 		}
-		s := newSummarizer(string(d.Name()), scan.rev)
-		if err := d.ByCreation(mayBeQueued, s.add); err != nil {
-			return err
+		q, current := last.queues[string(d.Name())], state{d.Modified(), d.Len()}
+		if q == nil || q.state != current {
+			s := newSummarizer(string(d.Name()))
+			if err := d.ByCreation(mayBeQueued, s.add); err != nil {
+				return err
+			}
+			q = &scanned{s.summary, current, divided}
 		}
-		switch {
-		case !divided:
-			scan.queues = s.appendTo(scan.queues)
-		case s.granted != 0:
-			scan.divided = append(scan.divided, s.prefix)
-		}
+		queues[q.prefix] = q
 		return ctx.Err()
 	})
 	if err != nil {
-		return nil, fmt.Errorf("scan the queues: %w", err)
+		return shardScan{}, fmt.Errorf("scan the queues: %w", err)
 	}
-	return scan, nil
+	return shardScan{current, queues}, nil
 }
 
-// readDivided appends the summary of a queue that may span shards. Only the shard with the oldest entry does so.
-func (m *Monitor) readDivided(ctx context.Context, queues []contended, shard Shard, prefix string) []contended {
+// readDivided summarizes a queue that may span shards. The summary is empty unless shard has the oldest entry.
+func (m *Monitor) readDivided(ctx context.Context, shard Shard, prefix string) summary {
 	under := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: keys.PrefixEnd([]byte(prefix))}
 	resp, err := m.Read(ctx, router.Query{Range: under, Filter: router.Queue})
 	if err != nil {
-		return queues // other alerts report a shard that is down
+		return summary{} // other alerts report a shard that is down
 	}
 	entries := slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !queue.IsEntry(prefix, kv) })
 	slices.SortStableFunc(entries, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	if len(entries) == 0 || !shard.Keys.Contains(entries[0].Key) {
-		return queues
+		return summary{}
 	}
-	s := newSummarizer(prefix, resp.Header.Revision)
+	s := newSummarizer(prefix)
 	for _, kv := range entries {
 		s.add(kv)
 	}
-	return s.appendTo(queues)
+	return s.summary
 }

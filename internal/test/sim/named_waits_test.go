@@ -73,6 +73,25 @@ func (m *waitMonitors) sum(name string) map[string]float64 {
 	return sums
 }
 
+func (m *waitMonitors) named() (all []vitals.LongWait) {
+	for _, board := range m.boards {
+		all = append(all, board.Longest()...)
+	}
+	return all
+}
+
+// enqueue joins a queue as etcd's recipes do.
+func (p *process) enqueue(name, value string) {
+	c := p.node.c
+	lease, err := p.member.Keyspace.LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 86_400}, router.WithinQuota)
+	if err == nil {
+		_, err = direct.To(p.router).Put(c.ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", name, lease.ID), Value: []byte(value), Lease: lease.ID})
+	}
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+}
+
 // cycle takes a lock for up to ten seconds at a time, until ctx ends.
 func (c *cluster) cycle(ctx context.Context, locks *lock.Service, r lock.Request, random *rand.Rand) {
 	r.TTL, r.Wait = time.Hour, time.Hour
@@ -107,18 +126,8 @@ func TestOnlyAHungHolderCausesALongWait(t *testing.T) {
 		defer stop()
 		locks := gate.locks()
 		defer locks.Close()
-		// etcd's recipes only write their keys.
-		enqueue := func(name, value string) {
-			lease, err := gate.member.Keyspace.LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 86_400}, router.WithinQuota)
-			if err == nil {
-				_, err = direct.To(gate.router).Put(c.ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%x", name, lease.ID), Value: []byte(value), Lease: lease.ID})
-			}
-			if err != nil {
-				c.tb.Fatal(err)
-			}
-		}
 		for i := range 6 {
-			enqueue([]string{"a/leader", "d/leader"}[i%2], "host")
+			gate.enqueue([]string{"a/leader", "d/leader"}[i%2], "host")
 		}
 		ctx, cancel := context.WithCancel(c.ctx)
 		var workers sync.WaitGroup
@@ -150,15 +159,12 @@ func TestOnlyAHungHolderCausesALongWait(t *testing.T) {
 			c.tb.Errorf("only %d scrapes saw the waiters", busy)
 		}
 
-		enqueue("b/ledger", "") // a concurrency.Mutex that is never unlocked
+		gate.enqueue("b/ledger", "") // a concurrency.Mutex that is never unlocked
 		time.Sleep(2 * time.Minute)
 		if long := monitors.sum("latchkey_lock_long_waits"); len(long) != 1 || long["b/ "] != 1 {
 			c.tb.Errorf("long waits: %v", long)
 		}
-		var named []vitals.LongWait
-		for _, board := range monitors.boards {
-			named = append(named, board.Longest()...)
-		}
+		named := monitors.named()
 		if len(named) != 1 || named[0].Lock != "b/ledger" || named[0].Waiters != 4 || named[0].Held < time.Minute || named[0].HeldAtLeast {
 			c.tb.Fatalf("named %+v", named)
 		}
@@ -168,6 +174,26 @@ func TestOnlyAHungHolderCausesALongWait(t *testing.T) {
 		time.Sleep(time.Minute)
 		if long := monitors.sum("latchkey_lock_long_waits"); len(long) > 0 {
 			c.tb.Errorf("long waits after the release: %v", long)
+		}
+	})
+}
+
+// The stuck lock is the last write to its shard, and a compaction passes that revision.
+func TestAStuckLockInAnIdleShardHasAHolder(t *testing.T) {
+	bubbleOf(t, options{seed: testenv.Seed(t), splits: fourShards, snapshotEntries: never, tick: 500 * time.Millisecond}, func(c *cluster) {
+		monitors, stop := c.monitorWaits()
+		defer stop()
+		gate := c.node(2)
+		gate.enqueue("b/ledger", "")
+		gate.enqueue("b/ledger", "")
+		time.Sleep(30 * time.Second)
+		gate.put(c.tb, "a", "")
+		if _, err := gate.router.Compact(c.ctx, &pb.CompactionRequest{Revision: gate.put(c.tb, "a", "")}); err != nil {
+			c.tb.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if named := monitors.named(); len(named) != 1 || named[0].Holders != 1 || named[0].Held < 50*time.Second {
+			c.tb.Errorf("named %+v", named)
 		}
 	})
 }
