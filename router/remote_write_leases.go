@@ -38,7 +38,7 @@ func (a *attachedLeases) cover(d *shard.Descriptor, request proto.Message) bool 
 }
 
 // note remembers the leases of a write that has succeeded, and forgets those of one that was declined or not applied.
-// Its next attempt then travels alone, which is the only way to learn that a lease does not exist.
+// The write's next attempt then travels alone, which is the only way to learn that a lease does not exist.
 func (a *attachedLeases) note(d *shard.Descriptor, request proto.Message, err error) {
 	if err != nil && !errors.Is(err, raft.ErrWouldWait) && !errors.Is(err, raft.ErrNotApplied) {
 		return

@@ -45,8 +45,8 @@ func (m *Member) watchSilence(ctx context.Context) {
 	interval, last := m.c.Election/2, time.Now()
 	periodic.Run(ctx, interval, func() {
 		var silent []uint64
-		for _, id := range m.Roster.Nodes() {
-			if _, reached := m.Network.ReachedFor(id); !reached && id != m.Roster.self && m.Board.Heard(id).Before(last) && m.Cluster.Leader() != 0 {
+		for _, id := range m.Roster.others() {
+			if _, reached := m.Network.ReachedFor(id); !reached && m.Board.Heard(id).Before(last) && m.Cluster.Leader() != 0 {
 				silent = append(silent, id)
 			}
 		}

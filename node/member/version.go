@@ -24,7 +24,7 @@ type binaryInfo struct {
 var versionMethod = peercall.Node.Declare(107, "Version", peercall.AnyNode, (*peercall.Wire).Uint[uint32], func(w *peercall.Wire, v *binaryInfo) {
 	w.Uint(&v.Supported)
 	w.Bool(&v.Hold)
-	if w.Optional(true) {
+	if w.Optional(true) { // releases up to 1.3 omit the field
 		w.Uint(&v.Oldest)
 	}
 })

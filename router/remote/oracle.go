@@ -64,7 +64,12 @@ func votedFields(w *peercall.Wire, v *raft.Voted) {
 		w.Uint(&v.ReplicaID)
 		w.Uint(&v.Term)
 	}
-	witnesses := slices.DeleteFunc(slices.Clone(v.Witnesses[:]), func(id uint64) bool { return id == 0 })
+	var witnesses []uint64
+	for _, id := range v.Witnesses {
+		if id != 0 {
+			witnesses = append(witnesses, id)
+		}
+	}
 	if w.Optional(len(witnesses) > 0) {
 		w.List(&witnesses, (*peercall.Wire).Uint)
 	}
@@ -73,7 +78,7 @@ func votedFields(w *peercall.Wire, v *raft.Voted) {
 	}
 }
 
-// blockFields describes the oracle's response. Only that to a request of no revisions has the shards' activity.
+// blockFields describes the oracle's response. It has the shards' activity only if the request asked for no revisions.
 func blockFields(w *peercall.Wire, b *raft.Block) {
 	w.Int(&b.First)
 	w.Int(&b.Newest)
