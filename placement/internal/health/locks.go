@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
@@ -65,8 +66,7 @@ func (c *checking) checkLongWaits() {
 	waits = waits[:min(len(waits), maxNamed)]
 	const normal = "if such waits are normal, raise or turn off the threshold with latchkey quota set PREFIX --long-wait"
 	for _, w := range waits {
-		c.warnings.addLinked(describeWait(w), "run latchkey locks show with its name, and stop the holder if it hangs; "+normal,
-			&latchkeyv1.ConsoleRemedy{Text: "stop the holder if it hangs", Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS, Prefix: searchPrefix(w.Prefix, w.Lock), Lock: w.Lock})
+		c.warnings.addLinked(describeWait(w), "run latchkey locks show with its name, and stop the holder if it hangs; "+normal, linkToLock(w))
 	}
 	if others := all - len(waits); others > 0 && len(waits) == maxNamed {
 		c.warnings.addLinked(fmt.Sprintf("further locks with a long wait: %d", others), "run latchkey locks ls --by-wait",
@@ -74,18 +74,26 @@ func (c *checking) checkLongWaits() {
 	}
 }
 
-// searchPrefix returns the prefix of a quota if a list of it includes a lock. The quota of "a/" also covers the lock "a".
-func searchPrefix(prefix, lock string) string {
-	if !strings.HasPrefix(lock, prefix) {
-		return ""
+// linkToLock omits names that are not UTF-8, which a response cannot carry.
+func linkToLock(w vitals.LongWait) *latchkeyv1.ConsoleRemedy {
+	link := &latchkeyv1.ConsoleRemedy{Text: "stop the holder if it hangs", Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS}
+	if utf8.ValidString(w.Lock) {
+		link.Lock = w.Lock
 	}
-	return prefix
+	// The quota of "a/" also covers the lock "a", which a list of that prefix omits.
+	if utf8.ValidString(w.Prefix) && strings.HasPrefix(w.Lock, w.Prefix) {
+		link.Prefix = w.Prefix
+	}
+	return link
 }
 
 func describeWait(w vitals.LongWait) string {
-	waiters := "1 waiter"
-	if w.Waiters != 1 {
-		waiters = fmt.Sprintf("%d waiters", w.Waiters)
+	waiters := fmt.Sprintf("%d waiters", w.Waiters)
+	switch w.Waiters {
+	case 0:
+		waiters = "no waiter at the moment"
+	case 1:
+		waiters = "1 waiter"
 	}
 	text := fmt.Sprintf("the lock %q has been awaited for %v, and has %s", bounded.Excerpt(w.Lock), w.Wait.Truncate(time.Second), waiters)
 	switch {

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/latchkey-db/latchkey/placement/vitals"
 )
 
@@ -64,5 +66,15 @@ func TestExpiriesAreReportedByPrefix(t *testing.T) {
 	got := Check(s, nil).GetWarnings()
 	if len(got) != 1 || !strings.HasPrefix(got[0].GetText(), `3 held locks under "say \"hi\"/" expired`) || got[0].GetConsole().GetPrefix() != `say "hi"/` {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestBinaryNamesDoNotBreakTheResponse(t *testing.T) {
+	s := nearlyAlerting()
+	awaits(1, vitals.LongWait{Lock: "z/\xff\xfe", Prefix: "z/\xff", Holder: "\xfd", Holders: 1})(s)
+	reads(vitals.Expiries, `z/\xff`, series{Increase: 3})(s)
+	got := Check(s, nil)
+	if _, err := proto.Marshal(got); err != nil || len(got.GetWarnings()) != 2 {
+		t.Errorf("got %v, %v", got, err)
 	}
 }
