@@ -28,6 +28,8 @@ const (
 	minPause, maxPause = 5 * time.Second, time.Minute
 	// readTimeout bounds the reads of a round that may need other nodes.
 	readTimeout = 2 * time.Second
+	// maxBackoff is how long a lock stays awaited without a waiter, while its holder stays the same.
+	maxBackoff = time.Minute
 )
 
 // Locks is the part of lock.Service that describes a queue.
@@ -52,22 +54,22 @@ type Monitor struct {
 	Describe func(ctx context.Context, q *lock.Queue, e *lock.Standing, at time.Time) *latchkeyv1.Place
 	Logger   *slog.Logger
 
-	// scans and awaited are those of the last round. awaited has the locks with waiters, by the prefix of their keys.
+	// scans and awaited are those of the last round. awaited is keyed by prefix.
 	scans   map[*mvcc.Store]shardScan
 	awaited map[string]*awaited
 }
 
-// awaited is a lock that has had waiters in consecutive rounds.
+// awaited is a lock that has waiters, or whose waiters may be about to retry.
 type awaited struct {
 	summary
 
 	tenant lockmetrics.Tenant
-	// since is the first of the rounds that have seen the present holders.
-	since time.Time
-	// wait is the oldest waiter's age, or the time since since if that is longer. The latter reveals a stuck
-	// holder whose waiters time out and retry.
+	// first and last are the first and the last round that have seen waiters since the newest grant.
+	first, last time.Time
+	// wait is the oldest waiter's age at last, or the time from first to last if that is longer. The latter
+	// reveals a stuck holder whose waiters time out and retry.
 	wait time.Duration
-	// holder is nil until the wait is long, and after each grant.
+	// holder is nil until the wait is long, and after each change of the holders.
 	holder *holder
 	// logged is set from the log line until the wait is no longer long.
 	logged bool
@@ -83,12 +85,12 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// findQueues returns the contended queues of the shards that this node leads.
+// findQueues returns the queues that have waiters or are awaited, in the shards that this node leads.
 func (m *Monitor) findQueues(ctx context.Context) (queues []summary) {
 	shards := m.Shards()
 	scans := make(map[*mvcc.Store]shardScan, len(shards))
 	for _, shard := range shards {
-		scan, err := scanShard(ctx, shard, m.scans[shard.Store])
+		scan, err := m.scanShard(ctx, shard)
 		if err != nil {
 			continue // the replica is being replaced or removed, or the node stops
 		}
@@ -104,7 +106,7 @@ func (m *Monitor) findQueues(ctx context.Context) (queues []summary) {
 			if found.divided && q.granted != 0 {
 				q = m.readDivided(ctx, shard, q.prefix)
 			}
-			if q.hasWaiters() {
+			if q.hasWaiters() || m.awaited[q.prefix] != nil {
 				queues = append(queues, q)
 			}
 		}
@@ -128,11 +130,11 @@ func (m *Monitor) measure(ctx context.Context, queues []summary) *result {
 				totals.oldest[k] = max(totals.oldest[k], ages[k])
 			}
 		}
-		if q.waiting[forLock].count == 0 {
+		a := m.follow(q, ages[forLock], now)
+		if a == nil {
 			continue
 		}
-		a := m.follow(q, now)
-		a.tenant, a.wait = tenant, max(ages[forLock], now.Sub(a.since))
+		a.tenant = tenant
 		current[q.prefix] = a
 		if tenant.LongWait > 0 && a.wait >= tenant.LongWait {
 			totals.long++
@@ -146,14 +148,24 @@ func (m *Monitor) measure(ctx context.Context, queues []summary) *result {
 	return r
 }
 
-// follow returns the state of a lock with waiters, updated for this round.
-func (m *Monitor) follow(q summary, now time.Time) *awaited {
-	a := m.awaited[q.prefix]
-	if a == nil {
+// follow returns the state of a lock after this round, or nil if it is not awaited. age is that of its oldest waiter.
+func (m *Monitor) follow(q summary, age time.Duration, now time.Time) *awaited {
+	a, waits := m.awaited[q.prefix], q.waiting[forLock].count > 0
+	stalled := a != nil && a.granted == q.granted
+	switch {
+	case !waits && (!stalled || now.Sub(a.last) > maxBackoff):
+		return nil
+	case a == nil:
 		a = new(awaited)
 	}
-	if a.granted != q.granted {
-		a.since, a.holder = now, nil
+	if !stalled {
+		a.first = now
+	}
+	if !stalled || a.holders != q.holders {
+		a.holder = nil
+	}
+	if waits {
+		a.last, a.wait = now, max(age, now.Sub(a.first))
 	}
 	a.summary = q
 	return a

@@ -38,6 +38,7 @@ type node struct {
 	lastLease int64
 	// unreadable makes the reads of whole queues fail.
 	unreadable bool
+	described  int
 }
 
 func run(t *testing.T, test func(*node)) {
@@ -98,6 +99,7 @@ func (n *node) QueueAt(context.Context, string, int64) (*lock.Queue, error) {
 	if n.unreadable {
 		return nil, errors.New("no leader")
 	}
+	n.described++
 	return &lock.Queue{Entries: []lock.Standing{{Holds: true}}}, nil
 }
 
@@ -224,7 +226,7 @@ func TestEachPrefixHasItsThresholdAndEachLockOneLine(t *testing.T) {
 		}
 
 		n.leave(waiter)
-		if r := n.after(minPause); r.tenants["fast/"] != nil {
+		if r := n.after(maxBackoff + minPause); r.tenants["fast/"].long != 0 {
 			n.t.Errorf("without a waiter: %+v", r.tenants["fast/"])
 		}
 		n.join("fast/a", exclusive)
@@ -249,6 +251,55 @@ func TestWaitersThatRetryRevealOnlyAStuckHolder(t *testing.T) {
 				n.leave(key)
 			}
 			busy, permit = nextHolder, nextPermit
+		}
+	})
+}
+
+func TestWaitersMayBackOffBetweenRetries(t *testing.T) {
+	run(t, func(n *node) {
+		holder := n.join("stuck", exclusive)
+		n.join("abandoned", exclusive)
+		once := n.join("abandoned", exclusive)
+		n.after(minPause)
+		n.leave(once)
+		for retry := range 10 {
+			waiter := n.join("stuck", exclusive)
+			n.after(minPause)
+			n.leave(waiter)
+			for range 5 {
+				if r := n.after(minPause); (r.tenants[""].long == 1) != (retry >= 2) || n.lines() != r.tenants[""].long {
+					n.t.Fatalf("retry %d: %+v, and the log:\n%s", retry, r.longest, &n.log)
+				}
+			}
+		}
+		n.leave(holder)
+		n.join("stuck", exclusive)
+		if r := n.after(minPause); r.tenants[""].long != 0 || len(n.monitor.awaited) != 0 {
+			n.t.Errorf("with another holder: %+v", r.longest)
+		}
+	})
+}
+
+func TestAHolderIsReadAgainOnlyAfterARelease(t *testing.T) {
+	run(t, func(n *node) {
+		reader := n.join("readers", shared)
+		n.join("readers", shared, exclusive)
+		const holder = "minimum/7"
+		n.apply(func(w *mvcc.Writer) error {
+			put := func(key string, value []byte) *pb.RequestOp {
+				return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: 7}}}
+			}
+			_, err := w.Txn(&pb.TxnRequest{Success: []*pb.RequestOp{put(holder, exclusive), put(holder+"-hold-ABCDEFGHIJKLMNOP", auxiliary)}}, mvcc.Opts{})
+			return err
+		})
+		n.join("minimum", exclusive)
+		for released, key := range []string{reader, holder, "none"} {
+			n.after(time.Minute)
+			n.after(time.Minute)
+			if n.described != 2+released {
+				n.t.Fatalf("%d reads after %d releases", n.described, released)
+			}
+			n.leave(key)
 		}
 	})
 }

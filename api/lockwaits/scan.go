@@ -38,6 +38,8 @@ type summary struct {
 	prefix string
 	// granted is the newest holder's token. It changes with every grant.
 	granted int64
+	// holders omits the lock-delay keys and hold keys, and changes with every release.
+	holders int
 	waiting [kinds]waiting
 }
 
@@ -55,13 +57,13 @@ type waiting struct {
 type summarizer struct {
 	summary
 
-	holders *queue.Queue
+	head *queue.Queue
 	// blocked is set after the first key that does not hold the lock.
 	blocked bool
 }
 
 func newSummarizer(prefix string) *summarizer {
-	return &summarizer{prefix: prefix, holders: queue.New(nil)}
+	return &summarizer{prefix: prefix, head: queue.New(nil)}
 }
 
 func (s *summarizer) add(kv *mvccpb.KeyValue) {
@@ -69,9 +71,9 @@ func (s *summarizer) add(kv *mvccpb.KeyValue) {
 		return
 	}
 	if !s.blocked {
-		s.holders.Put(kv)
+		s.head.Put(kv)
 		s.blocked = true
-		s.holders.Advance(func(k *queue.Key) { s.granted, s.blocked = k.Created, false })
+		s.head.Advance(s.grant)
 	}
 	if !s.blocked {
 		return
@@ -89,6 +91,13 @@ func (s *summarizer) add(kv *mvccpb.KeyValue) {
 	w.count++
 }
 
+func (s *summarizer) grant(k *queue.Key) {
+	s.granted, s.blocked = k.Created, false
+	if !k.Auxiliary {
+		s.holders++
+	}
+}
+
 // mayBeQueued reports whether a key is named like a queue entry, or like the lock-delay key or hold key of one.
 func mayBeQueued(key []byte, _ int64) bool {
 	name := bytes.TrimPrefix(key[len(keys.Directory(key)):], []byte("-")) // a lease's ID may be negative
@@ -97,7 +106,7 @@ func mayBeQueued(key []byte, _ int64) bool {
 	return err == nil
 }
 
-// shardScan has the queues of one state of a shard, except those that can have no waiter.
+// shardScan has the queues of one state of a shard. It omits those with a single key, unless they are divided or awaited.
 type shardScan struct {
 	state state
 	// queues is keyed by prefix.
@@ -119,8 +128,9 @@ type scanned struct {
 	divided bool
 }
 
-// scanShard finds the queues of a shard. It takes whatever has not changed from last, because loading values is slow.
-func scanShard(ctx context.Context, shard Shard, last shardScan) (shardScan, error) {
+// scanShard finds the queues of a shard. It takes whatever has not changed from the last round, because loading values is slow.
+func (m *Monitor) scanShard(ctx context.Context, shard Shard) (shardScan, error) {
+	last := m.scans[shard.Store]
 	view := shard.Store.View()
 	defer view.Close()
 	current := state{view.Rev(), view.Len()}
@@ -130,7 +140,7 @@ func scanShard(ctx context.Context, shard Shard, last shardScan) (shardScan, err
 	queues := make(map[string]*scanned, len(last.queues))
 	err := view.EachLeasedDirectory(shard.Keys, func(d mvcc.LeasedDirectory) error {
 		divided := bytes.HasPrefix(shard.Keys.Start, d.Name()) || bytes.HasPrefix(shard.Keys.End, d.Name())
-		if d.Len() == 1 && !divided || len(d.Name()) == len("/") {
+		if d.Len() == 1 && !divided && m.awaited[string(d.Name())] == nil || len(d.Name()) == len("/") {
 			return nil
 		}
 		q, current := last.queues[string(d.Name())], state{d.Modified(), d.Len()}
