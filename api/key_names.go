@@ -22,6 +22,9 @@ import (
 const (
 	// keyLabel is the only metric label whose values are key names.
 	keyLabel = "prefix"
+	// allPrefixes is its value in a merged series. The empty value would make Prometheus take that series for the one of
+	// the locks without a prefix, and see an increase whenever a scrape cannot be authorized.
+	allPrefixes = "*"
 	// keyNamesTimeout bounds the check of a page's caller, so that a scrape during an outage still gets the other series.
 	keyNamesTimeout = 3 * time.Second
 )
@@ -69,25 +72,33 @@ func namesKeys(family *dto.MetricFamily) bool {
 
 // withoutKeyNames merges the prefixes of each lock metric, so that its totals and alerts remain. It drops the other metrics with key names.
 func withoutKeyNames(families []*dto.MetricFamily) []*dto.MetricFamily {
+	var visible []*dto.MetricFamily
 	for _, family := range families {
 		if strings.HasPrefix(family.GetName(), "latchkey_lock_") {
 			mergePrefixes(family)
+		} else if namesKeys(family) {
+			continue
 		}
+		visible = append(visible, family)
 	}
-	return slices.DeleteFunc(families, namesKeys)
+	return visible
 }
 
 // mergePrefixes combines the series that differ only in their prefix.
 func mergePrefixes(family *dto.MetricFamily) {
 	var merged []*dto.Metric
 	for _, m := range family.GetMetric() {
-		// The collector shares the labels.
-		m.Label = slices.DeleteFunc(slices.Clone(m.GetLabel()), func(l *dto.LabelPair) bool { return l.GetName() == keyLabel })
+		m = proto.CloneOf(m) // the collector shares parts of it
+		for _, l := range m.GetLabel() {
+			if l.GetName() == keyLabel {
+				l.Value = new(allPrefixes)
+			}
+		}
 		i := slices.IndexFunc(merged, func(other *dto.Metric) bool {
 			return slices.EqualFunc(m.GetLabel(), other.GetLabel(), func(a, b *dto.LabelPair) bool { return proto.Equal(a, b) })
 		})
 		if i < 0 {
-			merged = append(merged, proto.CloneOf(m))
+			merged = append(merged, m)
 		} else {
 			combine(merged[i], m, strings.HasSuffix(family.GetName(), "_seconds"))
 		}

@@ -36,11 +36,11 @@ func TestHiddenPrefixesLeaveTheTotalsOfLockMetrics(t *testing.T) {
 		page := httptest.NewRecorder()
 		handler.ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", http.NoBody))
 		for _, want := range []string{
-			`waiters{kind="lock"} 7`, `waiters{kind="election"} 30`, `oldest_seconds{kind="lock"} 4`, `expiries_total{kind="lock"} 7`,
-			`hold_seconds_bucket{kind="lock",le="2"} 2`, `hold_seconds_sum{kind="lock"} 7`, `hold_seconds_count{kind="lock"} 3`,
+			`waiters{kind="lock",prefix="*"} 7`, `waiters{kind="election",prefix="*"} 30`, `oldest_seconds{kind="lock",prefix="*"} 4`, `expiries_total{kind="lock",prefix="*"} 7`,
+			`hold_seconds_bucket{kind="lock",prefix="*",le="2"} 2`, `hold_seconds_sum{kind="lock",prefix="*"} 7`, `hold_seconds_count{kind="lock",prefix="*"} 3`,
 		} {
-			if text := page.Body.String(); !strings.Contains(text, want+"\n") || strings.Contains(text, "prefix") || strings.Contains(text, "quota") {
-				t.Fatalf("want %s, and no prefix, in:\n%s", want, text)
+			if text := page.Body.String(); !strings.Contains(text, want+"\n") || strings.Contains(text, "acme") || strings.Contains(text, "quota") {
+				t.Fatalf("want %s, and no key name, in:\n%s", want, text)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package lockmetrics
 
 import (
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -50,7 +51,8 @@ func newSeries(prefix string) *series {
 // tenants has the series for one version of the quotas. It is immutable.
 type tenants struct {
 	version uint64
-	// series has an element for each quota, and one for the empty prefix. So has index.
+	// index has an element for each quota, and one for the empty prefix. series also keeps those of removed quotas,
+	// because a sum of counters must not fall.
 	series map[string]*series
 	index  keys.Prefixes[tenant]
 }
@@ -63,6 +65,9 @@ type tenant struct {
 // newTenants returns the tenants of a table. It keeps their series from old.
 func newTenants(table quota.Table, old map[string]*series) *tenants {
 	t := &tenants{version: table.Version, series: make(map[string]*series)}
+	if len(old) <= 2*quota.MaxQuotas {
+		maps.Copy(t.series, old)
+	}
 	all, thresholds := make(map[string]tenant), make(map[string]time.Duration)
 	quotas := append([]quota.Quota{{LongWaitMs: quota.DefaultLongWait.Milliseconds()}}, table.List...)
 	for _, q := range quotas {

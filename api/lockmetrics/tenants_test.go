@@ -1,6 +1,7 @@
 package lockmetrics
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -48,10 +49,24 @@ func TestSeriesFollowTheQuotas(t *testing.T) {
 	expect("expiries_total", "", `\xff`, "a/", "a/c")
 
 	*table = table.Without([]byte("\xff"))
-	expect("expiries_total", "", "a/", "a/c")
 	m.KeyDetached(1, []byte("\xff/1"), 11)
-	expect("hold_seconds", "")
+	m.Waited("\xff/1", time.Now())
+	expect("hold_seconds", "", `\xff`)
+	expect("wait_seconds", "", "a/")
 	if n := gather(t, m)["latchkey_lock_expiries_total"]["a/"].GetCounter().GetValue(); n != 1 {
 		t.Errorf("a change of another quota has left %v expiries", n)
+	}
+}
+
+func TestSeriesOfRemovedQuotasAreBounded(t *testing.T) {
+	m, table := following()
+	for round := range 5 {
+		*table = quota.Table{Version: table.Version + 1}
+		for i := range quota.MaxQuotas {
+			table.List = append(table.List, quota.Quota{Prefix: fmt.Append(nil, round, "/", i), Keys: 1})
+		}
+		if n := len(m.tenants.current().series); n > 3*quota.MaxQuotas {
+			t.Fatalf("%d series", n)
+		}
 	}
 }
