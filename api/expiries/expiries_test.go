@@ -16,6 +16,7 @@ import (
 
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/lifetime"
+	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/internal/test/peertest"
 	"github.com/latchkey-db/latchkey/lock"
 )
@@ -28,6 +29,7 @@ type node struct {
 	// gone has the revisions at which keys were deleted.
 	gone       map[string]int64
 	queueReads int
+	latency    time.Duration
 	metadata   string
 	// Revisions up to replayed have an unknown age.
 	replayed int64
@@ -79,7 +81,10 @@ func (n *node) at(name string, rev int64) *lock.Queue {
 	return &lock.Queue{Name: name, Entries: entries}
 }
 
-func (n *node) EntryAt(_ context.Context, key string, rev int64) (string, lock.EntryRef, error) {
+func (n *node) EntryAt(ctx context.Context, key string, rev int64) (string, lock.EntryRef, error) {
+	if n.latency > 0 && !timing.Sleep(ctx, n.latency) {
+		return "", lock.EntryRef{}, ctx.Err()
+	}
 	name, _, _ := strings.Cut(key, "/")
 	q := n.at(name, rev)
 	if q == nil {
@@ -130,6 +135,23 @@ func TestCrashedFleetCostsFewReads(t *testing.T) {
 		}
 		if !strings.Contains(log, "lock=a holder=web:7 token=1 held=1.5s") || strings.Count(log, "\n") != 1 || strings.Contains(log, "secret") {
 			t.Errorf("the log is:\n%s", log)
+		}
+	})
+}
+
+func TestAnOverloadedLeaderCountsEveryExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t)
+		n.latency = 100 * time.Millisecond
+		var keys []string
+		for i := range 100 {
+			keys = append(keys, n.queue(fmt.Sprint("l", i), 1)...)
+		}
+		for i, key := range keys {
+			n.expire(key, int64(i+2), true)
+		}
+		if n.finish(); !slices.Equal(n.counted, keys) {
+			t.Errorf("counted %d of %d", len(n.counted), len(keys))
 		}
 	})
 }

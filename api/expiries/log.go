@@ -84,20 +84,20 @@ func (l *Log) signal() {
 	}
 }
 
-// take removes up to n pending keys, oldest first, and resets the count of skipped keys.
-func (l *Log) take(n int) (keys []expiredKey, skipped int) {
+// take removes the oldest pending key, if there is one, and resets the count of skipped keys.
+func (l *Log) take() (k expiredKey, skipped int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n = min(n, len(l.pending))
-	keys, l.pending = l.pending[:n:n], l.pending[n:]
-	for _, k := range keys {
-		l.pendingBytes -= len(k.key)
+	skipped, l.skipped = l.skipped, 0
+	if len(l.pending) == 0 {
+		return expiredKey{}, skipped, false
 	}
+	k, l.pending = l.pending[0], l.pending[1:]
+	l.pendingBytes -= len(k.key)
 	if len(l.pending) > 0 {
 		l.signal()
 	}
-	skipped, l.skipped = l.skipped, 0
-	return keys, skipped
+	return k, skipped, true
 }
 
 // add keeps a record, and drops the oldest ones beyond the bounds.

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// A round examines up to roundKeys keys within roundTimeout.
-	roundKeys    = 256
-	roundTimeout = 5 * time.Second
+	// A round examines up to roundKeys keys, and starts none after roundTime. Each has keyTimeout.
+	roundKeys             = 256
+	roundTime, keyTimeout = time.Second, 5 * time.Second
 	// commitPause precedes a round, so that the replica has committed the expiries.
 	commitPause = 50 * time.Millisecond
 	// After a round, the recorder pauses pauseFactor times as long. A mass expiry thus leaves the CPU to clients.
@@ -81,22 +81,25 @@ func (r *Recorder) Run(ctx context.Context) {
 			r.forgetQueues(time.Now().Add(-summaryInterval))
 		case <-r.Log.wake:
 			timing.Sleep(ctx, commitPause)
-			keys, skipped := r.Log.take(roundKeys)
-			r.unexamined += skipped
 			began := time.Now()
-			r.round(ctx, keys)
+			r.round(ctx)
 			timing.Sleep(ctx, pauseFactor*time.Since(began))
 		}
 	}
 }
 
-func (r *Recorder) round(ctx context.Context, keys []expiredKey) {
-	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
-	defer cancel()
-	if len(keys) > 0 {
-		r.forgetQueues(keys[0].at.Add(-sameCrash))
-	}
-	for _, k := range keys {
+// round examines the oldest pending keys. If it runs out of time, the others stay pending.
+func (r *Recorder) round(ctx context.Context) {
+	began := time.Now()
+	for i := 0; i < roundKeys && time.Since(began) < roundTime; i++ {
+		k, skipped, ok := r.Log.take()
+		r.unexamined += skipped
+		if !ok {
+			return
+		}
+		if i == 0 {
+			r.forgetQueues(k.at.Add(-sameCrash))
+		}
 		if !k.leading {
 			// A follower may be replaying its log or catching up.
 			now := time.Now()
@@ -140,6 +143,8 @@ func (r *Recorder) covers(ctx context.Context, q *pastQueue, k expiredKey, ref l
 
 // examine records an expired key if it held a lock.
 func (r *Recorder) examine(ctx context.Context, k expiredKey) error {
+	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
+	defer cancel()
 	name, ref, err := r.History.EntryAt(ctx, k.key, k.rev-1)
 	if name == "" {
 		return err
