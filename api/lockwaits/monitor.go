@@ -13,7 +13,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/base/timing"
 	"github.com/latchkey-db/latchkey/lock"
@@ -22,19 +21,19 @@ import (
 )
 
 const (
-	// After a round, the monitor pauses pauseFactor times as long, from minPause to maxPause. It thus takes at most
-	// 2% of a core, unless a round takes more than a second.
-	pauseFactor        = 50
-	minPause, maxPause = 5 * time.Second, time.Minute
+	// After a round, the monitor pauses for about 50 times the CPU time of the keys that it has walked and the values that it
+	// has loaded. The round's duration would do the same on an idle node, but would delay the reports of a busy one.
+	pausePerKey, pausePerValue = 20 * time.Microsecond, 400 * time.Microsecond
+	minPause, maxPause         = 5 * time.Second, time.Minute
 	// readTimeout bounds the reads of a round that may need other nodes.
 	readTimeout = 2 * time.Second
 	// maxBackoff is how long a lock stays awaited without a waiter, while its holder stays the same.
 	maxBackoff = time.Minute
 )
 
-// Locks is the part of lock.Service that describes a queue.
+// Locks is the part of lock.Service that dates queue entries.
 type Locks interface {
-	QueueAt(ctx context.Context, name string, rev int64) (*lock.Queue, error)
+	Times(ctx context.Context, name string, rev int64, e *lock.Standing, timeline lock.Timeline) lock.Times
 	Age(at lock.Epoch) time.Duration
 }
 
@@ -50,13 +49,13 @@ type Monitor struct {
 	Revision func(context.Context) (int64, error)
 	Timeline lock.Timeline
 	TenantOf func(queue string) lockmetrics.Tenant
-	// Describe returns a queue entry with its details as of a time.
-	Describe func(ctx context.Context, q *lock.Queue, e *lock.Standing, at time.Time) *latchkeyv1.Place
 	Logger   *slog.Logger
 
 	// scans and awaited are those of the last round. awaited is keyed by prefix.
 	scans   map[*mvcc.Store]shardScan
 	awaited map[string]*awaited
+	// pause is what the present round has earned so far.
+	pause time.Duration
 }
 
 // awaited is a lock that has waiters, or whose waiters may be about to retry.
@@ -69,20 +68,24 @@ type awaited struct {
 	// wait is the oldest waiter's age at last, or the time from first to last if that is longer. The latter
 	// reveals a stuck holder whose waiters time out and retry.
 	wait time.Duration
-	// holder is nil until the wait is long, and after each change of the holders.
-	holder *holder
+	// atLeast says that the oldest waiter may be older.
+	atLeast bool
+	// grant is when the oldest holder got the lock, as far as that is known.
+	grant grant
 	// logged is set from the log line until the wait is no longer long.
 	logged bool
 }
 
 // Run measures until ctx ends.
 func (m *Monitor) Run(ctx context.Context) {
-	for pause := minPause; timing.Sleep(ctx, pause); {
-		began := time.Now()
-		queues := m.findQueues(ctx)
-		pause = min(max(pauseFactor*time.Since(began), minPause), maxPause)
-		m.Board.publish(m.measure(ctx, queues))
+	for timing.Sleep(ctx, min(max(m.pause, minPause), maxPause)) {
+		m.round(ctx)
 	}
+}
+
+func (m *Monitor) round(ctx context.Context) {
+	m.pause = 0
+	m.Board.publish(m.measure(ctx, m.findQueues(ctx)))
 }
 
 // findQueues returns the queues that have waiters or are awaited, in the shards that this node leads.
@@ -122,15 +125,14 @@ func (m *Monitor) measure(ctx context.Context, queues []summary) *result {
 	for _, q := range queues {
 		tenant := m.TenantOf(q.prefix)
 		totals := r.of(tenant.Prefix)
-		var ages [kinds]time.Duration
 		for k, w := range q.waiting {
 			if w.count > 0 {
-				ages[k] = m.age(w, now)
+				age, _ := m.age(w, now)
 				totals.waiters[k] += w.count
-				totals.oldest[k] = max(totals.oldest[k], ages[k])
+				totals.oldest[k] = max(totals.oldest[k], age)
 			}
 		}
-		a := m.follow(q, ages[forLock], now)
+		a := m.follow(q, now)
 		if a == nil {
 			continue
 		}
@@ -148,8 +150,8 @@ func (m *Monitor) measure(ctx context.Context, queues []summary) *result {
 	return r
 }
 
-// follow returns the state of a lock after this round, or nil if it is not awaited. age is that of its oldest waiter.
-func (m *Monitor) follow(q summary, age time.Duration, now time.Time) *awaited {
+// follow returns the state of a lock after this round, or nil if it is not awaited.
+func (m *Monitor) follow(q summary, now time.Time) *awaited {
 	a, waits := m.awaited[q.prefix], q.waiting[forLock].count > 0
 	stalled := a != nil && a.granted == q.granted
 	switch {
@@ -161,22 +163,23 @@ func (m *Monitor) follow(q summary, age time.Duration, now time.Time) *awaited {
 	if !stalled {
 		a.first = now
 	}
-	if !stalled || a.holders != q.holders {
-		a.holder = nil
+	if a.holder.EntryRef != q.holder.EntryRef {
+		a.grant = grant{at: now, bound: true}
 	}
 	if waits {
-		a.last, a.wait = now, max(age, now.Sub(a.first))
+		age, known := m.age(q.waiting[forLock], now)
+		a.last, a.wait, a.atLeast = now, max(age, now.Sub(a.first)), !known
 	}
 	a.summary = q
 	return a
 }
 
-// age returns how long the oldest waiter has waited. If this node has missed its arrival, it trusts the clock of
-// the waiter's gateway. The entries of etcd's recipes have no such time, so their ages are then lower bounds.
-func (m *Monitor) age(w waiting, now time.Time) time.Duration {
-	age, known := m.Timeline.Age(w.token, now)
-	if known {
-		return age
+// age returns how long the oldest waiter has waited. If this node has missed its arrival, it trusts the times that the
+// gateways have put into the entries. Those of etcd's recipes have none, so the age is then only a lower bound.
+func (m *Monitor) age(w waiting, now time.Time) (age time.Duration, known bool) {
+	age, known = m.Timeline.Age(w.token, now)
+	if !known {
+		age = max(age, m.Locks.Age(w.asked))
 	}
-	return max(age, m.Locks.Age(w.asked))
+	return age, known
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/api/lockmetrics"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
@@ -36,7 +35,7 @@ type node struct {
 	written   map[int64]time.Time
 	started   time.Time
 	lastLease int64
-	// unreadable makes the reads of whole queues fail.
+	// unreadable makes the searches of the history fail.
 	unreadable bool
 	described  int
 }
@@ -60,7 +59,7 @@ func newNode(tb testing.TB) *node {
 	metrics.FollowQuotas(func() quota.Table { return table })
 	n.monitor = Monitor{
 		Board: new(Board), Shards: func() []Shard { return []Shard{{n.store, n.keys}} }, Read: n.read, Locks: n, Timeline: (*timeline)(n),
-		Revision: func(context.Context) (int64, error) { return 0, nil }, TenantOf: metrics.TenantOf, Describe: describe, Logger: slog.New(slog.NewTextHandler(&n.log, nil)),
+		Revision: n.revision, TenantOf: metrics.TenantOf, Logger: slog.New(slog.NewTextHandler(&n.log, nil)),
 	}
 	return n
 }
@@ -95,16 +94,17 @@ func (*node) Age(at lock.Epoch) time.Duration {
 	return time.Since(time.UnixMilli(int64(at)))
 }
 
-func (n *node) QueueAt(context.Context, string, int64) (*lock.Queue, error) {
+func (n *node) revision(context.Context) (int64, error) {
 	if n.unreadable {
-		return nil, errors.New("no leader")
+		return 0, errors.New("no leader")
 	}
-	n.described++
-	return &lock.Queue{Entries: []lock.Standing{{Holds: true}}}, nil
+	return 1, nil
 }
 
-func describe(context.Context, *lock.Queue, *lock.Standing, time.Time) *latchkeyv1.Place {
-	return &latchkeyv1.Place{HolderName: "web:7", FencingToken: 2, HeldMs: new(int64(90_000)), Value: "secret"}
+// Times knows only the holders that did not wait.
+func (n *node) Times(_ context.Context, _ string, _ int64, e *lock.Standing, _ lock.Timeline) lock.Times {
+	n.described++
+	return lock.Times{Granted: n.written[e.Token]}
 }
 
 func (n *node) read(ctx context.Context, q router.Query) (*pb.RangeResponse, error) {
@@ -150,9 +150,8 @@ func (n *node) leave(key string) {
 // after runs a round after a pause.
 func (n *node) after(pause time.Duration) *result {
 	time.Sleep(pause)
-	m := &n.monitor
-	m.Board.publish(m.measure(n.t.Context(), m.findQueues(n.t.Context())))
-	return m.Board.current()
+	n.monitor.round(n.t.Context())
+	return n.monitor.Board.current()
 }
 
 func (n *node) lines() int { return strings.Count(n.log.String(), "\n") }
@@ -160,7 +159,7 @@ func (n *node) lines() int { return strings.Count(n.log.String(), "\n") }
 var (
 	mutex     []byte
 	candidate = []byte("10.0.0.1")
-	exclusive = (&queue.Entry{Mode: queue.Exclusive, Metadata: strings.Repeat("m", 200)}).Value()
+	exclusive = (&queue.Entry{Mode: queue.Exclusive, HolderName: "web:7", Metadata: strings.Repeat("m", 200)}).Value()
 	shared    = (&queue.Entry{Mode: queue.Shared}).Value()
 	oneOfTwo  = (&queue.Entry{Permits: 1, Of: 2}).Value()
 	standby   = (&queue.Entry{Mode: queue.Exclusive, Standby: true}).Value()
@@ -217,11 +216,11 @@ func TestEachPrefixHasItsThresholdAndEachLockOneLine(t *testing.T) {
 				n.t.Fatalf("after %v: %+v, and the log:\n%s", step.pause, r.longest, &n.log)
 			}
 		}
-		const line = "lock=fast/a waiters=1 wait=10s holder=web:7 token=2 held=1m30s"
-		if log := n.log.String(); !strings.Contains(log, line) || strings.Contains(log, "secret") {
+		const line = "lock=fast/a waiters=1 wait=10s holder=web:7 token=2 held=10s metadata=mmm"
+		if log := n.log.String(); !strings.Contains(log, line) || !strings.Contains(log, "holder=other/") {
 			n.t.Errorf("the log is:\n%s", log)
 		}
-		if w := n.monitor.Board.Longest()[0]; w.Lock != "fast/a" || w.Held != time.Hour+140*time.Second {
+		if w := n.monitor.Board.Longest()[0]; w.Lock != "fast/a" || w.Held != 61*time.Minute {
 			n.t.Errorf("the longest is %+v", w)
 		}
 
@@ -280,7 +279,7 @@ func TestWaitersMayBackOffBetweenRetries(t *testing.T) {
 	})
 }
 
-func TestAHolderIsReadAgainOnlyAfterARelease(t *testing.T) {
+func TestAHolderThatReleasesIsNoLongerNamed(t *testing.T) {
 	run(t, func(n *node) {
 		reader := n.join("readers", shared)
 		n.join("readers", shared, exclusive)
@@ -293,24 +292,25 @@ func TestAHolderIsReadAgainOnlyAfterARelease(t *testing.T) {
 			return err
 		})
 		n.join("minimum", exclusive)
-		for released, key := range []string{reader, holder, "none"} {
-			n.after(time.Minute)
-			n.after(time.Minute)
-			if n.described != 2+released {
-				n.t.Fatalf("%d reads after %d releases", n.described, released)
-			}
-			n.leave(key)
+		n.after(time.Minute)
+		if named := n.after(time.Minute).longest; n.described != 2 || named[0].Holder != "web:7" || named[1].Holder != reader {
+			n.t.Fatalf("named %+v after %d searches", named, n.described)
+		}
+		n.leave(reader)
+		n.leave(holder)
+		if named := n.after(time.Minute).longest; n.described != 3 || named[0].Holders != 0 || named[1].Holders != 1 || named[1].Holder == reader {
+			n.t.Errorf("after the releases, named %+v after %d searches", named, n.described)
 		}
 	})
 }
 
 func TestARestartKeepsTheAgesThatEntriesRecord(t *testing.T) {
 	run(t, func(n *node) {
-		n.join("fast/a", exclusive, (&queue.Entry{Asked: queue.Epoch(time.Now().UnixMilli())}).Value())
+		n.join("fast/a", exclusive, mutex, (&queue.Entry{Asked: queue.Epoch(time.Now().UnixMilli())}).Value())
 		n.join("mutex", mutex, mutex)
 		time.Sleep(time.Hour)
 		n.started = time.Now()
-		if r := n.after(time.Minute); r.tenants["fast/"].oldest[forLock] != 61*time.Minute || r.tenants[""].oldest[forLock] != time.Minute {
+		if r := n.after(time.Minute); r.tenants["fast/"].oldest[forLock] != 61*time.Minute || r.tenants[""].oldest[forLock] != time.Minute || !r.longest[1].WaitAtLeast {
 			n.t.Errorf("got %+v", r.longest)
 		}
 	})
@@ -329,6 +329,39 @@ func TestManyStuckLocksAreNamedAFewAtATime(t *testing.T) {
 			r := n.after(10 * time.Second)
 			if r.tenants[""].long != stuck || len(r.longest) != maxNamed || r.longest[1].Lock != "fast/a" || n.lines() != lines {
 				n.t.Fatalf("%d lines, want %d; named %+v", n.lines(), lines, r.longest)
+			}
+		}
+	})
+}
+
+func TestAHolderIsNamedAlthoughTheHistoryIsUnreadable(t *testing.T) {
+	run(t, func(n *node) {
+		n.join("l", exclusive, exclusive)
+		n.unreadable = true
+		n.after(minPause)
+		if w := n.after(time.Minute).longest[0]; w.Holder != "web:7" || w.Held != time.Minute || !w.HeldAtLeast {
+			n.t.Errorf("named %+v", w)
+		}
+		n.unreadable = false
+		if w := n.after(minPause).longest[0]; w.Held != time.Minute+2*minPause || w.HeldAtLeast {
+			n.t.Errorf("with the history, named %+v", w)
+		}
+	})
+}
+
+func TestThePauseFollowsTheWork(t *testing.T) {
+	run(t, func(n *node) {
+		n.join("a", exclusive, exclusive)
+		n.join("b", exclusive, exclusive)
+		for _, step := range []struct {
+			joins string
+			want  time.Duration
+		}{{"c", 5*pausePerKey + 4*pausePerValue}, {"", 0}, {"a", 6*pausePerKey + 3*pausePerValue}} {
+			if step.joins != "" {
+				n.join(step.joins, exclusive)
+			}
+			if n.after(minPause); n.monitor.pause != step.want {
+				n.t.Errorf("after a waiter of %q, the pause is %v, want %v", step.joins, n.monitor.pause, step.want)
 			}
 		}
 	})

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/placement/vitals"
@@ -17,12 +16,13 @@ import (
 // maxNamed bounds the locks that a round passes to latchkey check, and its log lines.
 const maxNamed = 10
 
-// holder describes the oldest holder of a lock at one time.
-type holder struct {
-	// place is nil during a lock delay or a minimum hold.
-	place *latchkeyv1.Place
-	count int
-	at    time.Time
+// grant is the time at which a holder got its lock.
+type grant struct {
+	at time.Time
+	// bound says that it may have been earlier.
+	bound bool
+	// searched says that the history has been searched for it.
+	searched bool
 }
 
 // report logs the long waits that are new, and returns the first few. The longest wait of each tenant comes first, so that
@@ -53,59 +53,51 @@ func (m *Monitor) report(ctx context.Context, long []*awaited) (first []vitals.L
 	return first
 }
 
-// describe returns a long wait with the lock's holder, unless the queue cannot be read.
+// describe returns a long wait with the lock's holder.
 func (m *Monitor) describe(ctx context.Context, a *awaited) vitals.LongWait {
 	name := strings.TrimSuffix(a.prefix, "/")
-	w := vitals.LongWait{Lock: name[:min(len(name), lock.MaxName)], Prefix: a.tenant.Prefix, Wait: a.wait, Waiters: a.waiting[forLock].count}
-	if a.holder == nil {
-		a.holder = m.readHolder(ctx, name)
+	w := vitals.LongWait{
+		Lock: name[:min(len(name), lock.MaxName)], Prefix: a.tenant.Prefix,
+		Wait: a.wait, WaitAtLeast: a.atLeast, Waiters: a.waiting[forLock].count,
 	}
-	if a.holder == nil {
+	if a.holders == 0 {
 		return w
 	}
-	p := a.holder.place
-	if p == nil {
-		w.Delayed = true
-		return w
+	if !a.grant.searched {
+		m.searchGrant(ctx, name, a)
 	}
-	w.Holder, w.Holders = bounded.Excerpt(cmp.Or(p.GetHolderName(), p.GetClientId(), string(p.GetKey()))), a.holder.count
-	w.Held = time.Duration(max(p.GetHeldMs(), p.GetHeldAtLeastMs()))*time.Millisecond + time.Since(a.holder.at)
-	w.HeldAtLeast = p.HeldMs == nil
+	w.Holder, w.Holders, w.Held, w.HeldAtLeast = a.holder.name, a.holders, time.Since(a.grant.at), a.grant.bound
 	return w
 }
 
-// readHolder returns nil if it cannot read the queue.
-func (m *Monitor) readHolder(ctx context.Context, name string) *holder {
+// searchGrant dates the oldest holder from the history. If the time runs out, the next round tries again.
+func (m *Monitor) searchGrant(ctx context.Context, name string, a *awaited) {
 	rev, err := m.Revision(ctx)
 	if err != nil {
-		return nil
+		return
 	}
-	q, err := m.Locks.QueueAt(ctx, name, rev)
-	if err != nil {
-		return nil
+	times := m.Locks.Times(ctx, name, rev, &lock.Standing{EntryRef: a.holder.EntryRef, Asked: a.holder.asked, Holds: true}, m.Timeline)
+	switch {
+	case !times.Granted.IsZero():
+		a.grant = grant{at: times.Granted}
+	case times.GrantedBy.Before(a.grant.at):
+		a.grant.at = times.GrantedBy
 	}
-	holders := q.Holders()
-	h := &holder{count: len(holders), at: time.Now()}
-	if len(holders) > 0 {
-		h.place = m.Describe(ctx, q, &holders[0], h.at)
-	}
-	return h
+	a.grant.searched = ctx.Err() == nil
 }
 
-// log omits the value that etcd's API wrote, which may be any data.
 func (m *Monitor) log(ctx context.Context, a *awaited, w vitals.LongWait) {
 	attrs := []slog.Attr{slog.String("lock", bounded.Message(w.Lock)), slog.Int("waiters", w.Waiters), slog.Duration("wait", w.Wait.Round(time.Second))}
 	if w.Holders > 0 {
-		p := a.holder.place
-		attrs = append(attrs, slog.String("holder", w.Holder), slog.Int64("token", p.GetFencingToken()))
+		attrs = append(attrs, slog.String("holder", w.Holder), slog.Int64("token", a.holder.Token))
 		if w.HeldAtLeast {
 			attrs = append(attrs, slog.Duration("held_at_least", w.Held.Round(time.Second)))
 		} else {
 			attrs = append(attrs, slog.Duration("held", w.Held.Round(time.Second)))
 		}
-		if p.GetMetadata() != "" {
-			attrs = append(attrs, slog.String("metadata", bounded.Message(p.GetMetadata())))
-		}
+	}
+	if a.holder.metadata != "" {
+		attrs = append(attrs, slog.String("metadata", a.holder.metadata))
 	}
 	m.Logger.LogAttrs(ctx, slog.LevelWarn, "a lock has a long wait", attrs...)
 }

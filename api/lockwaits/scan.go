@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/latchkey-db/latchkey/internal/base/bounded"
 	"github.com/latchkey-db/latchkey/internal/base/keys"
 	"github.com/latchkey-db/latchkey/internal/format/queue"
+	"github.com/latchkey-db/latchkey/lock"
 	"github.com/latchkey-db/latchkey/mvcc"
 	"github.com/latchkey-db/latchkey/router"
 )
@@ -38,9 +41,18 @@ type summary struct {
 	prefix string
 	// granted is the newest holder's token. It changes with every grant.
 	granted int64
-	// holders omits the lock-delay keys and hold keys, and changes with every release.
+	// holders omits the lock-delay keys and hold keys. holder is the oldest.
 	holders int
+	holder  holder
 	waiting [kinds]waiting
+}
+
+// holder describes an entry that holds a lock. Its texts are shortened.
+type holder struct {
+	lock.EntryRef
+
+	name, metadata string
+	asked          queue.Epoch
 }
 
 func (s *summary) hasWaiters() bool { return s.waiting[forLock].count+s.waiting[forElection].count > 0 }
@@ -48,7 +60,7 @@ func (s *summary) hasWaiters() bool { return s.waiting[forLock].count+s.waiting[
 // waiting describes the waiters of one kind.
 type waiting struct {
 	count int
-	// token and asked are those of the oldest.
+	// token is that of the oldest, and asked that of the oldest whose entry has a time.
 	token int64
 	asked queue.Epoch
 }
@@ -73,29 +85,32 @@ func (s *summarizer) add(kv *mvccpb.KeyValue) {
 	if !s.blocked {
 		s.head.Put(kv)
 		s.blocked = true
-		s.head.Advance(s.grant)
+		s.head.Advance(func(*queue.Key) { s.granted, s.blocked = kv.CreateRevision, false })
 	}
-	if !s.blocked {
-		return
+	switch entry := queue.EntryOf(kv); {
+	case entry.Auxiliary:
+	case !s.blocked:
+		s.addHolder(kv, &entry)
+	case queue.IsStandby(kv):
+		s.waiting[forElection].add(kv, &entry)
+	default:
+		s.waiting[forLock].add(kv, &entry)
 	}
-	entry, w := queue.EntryOf(kv), &s.waiting[forLock]
-	if entry.Auxiliary {
-		return
-	}
-	if queue.IsStandby(kv) {
-		w = &s.waiting[forElection]
-	}
-	if w.count == 0 {
-		w.token, w.asked = kv.CreateRevision, entry.Asked
-	}
-	w.count++
 }
 
-func (s *summarizer) grant(k *queue.Key) {
-	s.granted, s.blocked = k.Created, false
-	if !k.Auxiliary {
-		s.holders++
+// addHolder omits a value that etcd's API wrote, which may be any data.
+func (s *summarizer) addHolder(kv *mvccpb.KeyValue, e *queue.Entry) {
+	s.holders++
+	if s.holders == 1 {
+		ref := lock.EntryRef{Key: string(kv.Key), Lease: kv.Lease, Token: kv.CreateRevision}
+		s.holder = holder{ref, bounded.Excerpt(cmp.Or(string(e.HolderName), e.Client, ref.Key)), bounded.Excerpt(e.Metadata), e.Asked}
 	}
+}
+
+func (w *waiting) add(kv *mvccpb.KeyValue, e *queue.Entry) {
+	w.count++
+	w.token = cmp.Or(w.token, kv.CreateRevision)
+	w.asked = cmp.Or(w.asked, e.Asked)
 }
 
 // mayBeQueued reports whether a key is named like a queue entry, or like the lock-delay key or hold key of one.
@@ -137,6 +152,7 @@ func (m *Monitor) scanShard(ctx context.Context, shard Shard) (shardScan, error)
 	if current == last.state {
 		return last, nil
 	}
+	m.pause += time.Duration(view.Len()) * pausePerKey
 	queues := make(map[string]*scanned, len(last.queues))
 	err := view.EachLeasedDirectory(shard.Keys, func(d mvcc.LeasedDirectory) error {
 		divided := bytes.HasPrefix(shard.Keys.Start, d.Name()) || bytes.HasPrefix(shard.Keys.End, d.Name())
@@ -145,6 +161,7 @@ func (m *Monitor) scanShard(ctx context.Context, shard Shard) (shardScan, error)
 		}
 		q, current := last.queues[string(d.Name())], state{d.Modified(), d.Len()}
 		if q == nil || q.state != current {
+			m.pause += time.Duration(d.Len()) * pausePerValue
 			s := newSummarizer(string(d.Name()))
 			if err := d.ByCreation(mayBeQueued, s.add); err != nil {
 				return err
@@ -167,6 +184,7 @@ func (m *Monitor) readDivided(ctx context.Context, shard Shard, prefix string) s
 	if err != nil {
 		return summary{} // other alerts report a shard that is down
 	}
+	m.pause += time.Duration(resp.Count)*pausePerKey + time.Duration(len(resp.Kvs))*pausePerValue
 	entries := slices.DeleteFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return !queue.IsEntry(prefix, kv) })
 	slices.SortStableFunc(entries, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	if len(entries) == 0 || !shard.Keys.Contains(entries[0].Key) {

@@ -13,14 +13,14 @@ type LongWait struct {
 	Prefix  string        `json:"prefix,omitempty"`
 	Wait    time.Duration `json:"wait"`
 	Waiters int           `json:"waiters"`
-	// Holder names the oldest of the Holders, and Held is how long it has had the lock. All are zero if the queue could not be read.
+	// Holder names the oldest of the Holders, and Held is how long it has had the lock. All are zero during a lock delay,
+	// and during a minimum hold whose holder has ended.
 	Holder  string        `json:"holder,omitempty"`
 	Holders int           `json:"holders,omitempty"`
 	Held    time.Duration `json:"held,omitempty"`
-	// HeldAtLeast says that Held is only a lower bound.
+	// WaitAtLeast and HeldAtLeast say that the time is only a lower bound.
+	WaitAtLeast bool `json:"wait_at_least,omitempty"`
 	HeldAtLeast bool `json:"held_at_least,omitempty"`
-	// Delayed says that the lock has no holder, but a lock delay or a minimum hold.
-	Delayed bool `json:"delayed,omitempty"`
 }
 
 // AlternateTenants reorders a list so that the first element of each prefix comes first, then each second one, and so on.

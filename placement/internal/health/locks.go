@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -64,9 +65,8 @@ func (c *checking) checkLongWaits() {
 	})
 	vitals.AlternateTenants(waits, func(w vitals.LongWait) string { return w.Prefix })
 	waits = waits[:min(len(waits), maxNamed)]
-	const normal = "if such waits are normal, raise or turn off the threshold with latchkey quota set PREFIX --long-wait"
 	for _, w := range waits {
-		c.warnings.addLinked(describeWait(w), "run latchkey locks show with its name, and stop the holder if it hangs; "+normal, linkToLock(w))
+		c.warnOfWait(w)
 	}
 	if others := all - len(waits); others > 0 && len(waits) == maxNamed {
 		c.warnings.addLinked(fmt.Sprintf("further locks with a long wait: %d", others), "run latchkey locks ls --by-wait",
@@ -74,9 +74,24 @@ func (c *checking) checkLongWaits() {
 	}
 }
 
+// plainName matches the names that a shell takes as one argument, and the command not as a flag.
+var plainName = regexp.MustCompile(`^[\w/][\w/.:@-]*$`)
+
+func (c *checking) warnOfWait(w vitals.LongWait) {
+	action, name := "stop the holder if it hangs", "NAME"
+	if w.Holders == 0 {
+		action = "wait for its end, or force-release it"
+	}
+	if plainName.MatchString(w.Lock) {
+		name = w.Lock
+	}
+	const normal = "if such waits are normal, raise or turn off the threshold with latchkey quota set PREFIX --long-wait"
+	c.warnings.addLinked(describeWait(w), fmt.Sprintf("run latchkey locks show %s, and %s; %s", name, action, normal), linkToLock(w, action))
+}
+
 // linkToLock omits names that are not UTF-8, which a response cannot carry.
-func linkToLock(w vitals.LongWait) *latchkeyv1.ConsoleRemedy {
-	link := &latchkeyv1.ConsoleRemedy{Text: "stop the holder if it hangs", Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS}
+func linkToLock(w vitals.LongWait, text string) *latchkeyv1.ConsoleRemedy {
+	link := &latchkeyv1.ConsoleRemedy{Text: text, Page: latchkeyv1.ConsoleRemedy_PAGE_LOCKS}
 	if utf8.ValidString(w.Lock) {
 		link.Lock = w.Lock
 	}
@@ -95,21 +110,22 @@ func describeWait(w vitals.LongWait) string {
 	case 1:
 		waiters = "1 waiter"
 	}
-	text := fmt.Sprintf("the lock %q has been awaited for %v, and has %s", bounded.Excerpt(w.Lock), w.Wait.Truncate(time.Second), waiters)
-	switch {
-	case w.Delayed:
+	text := fmt.Sprintf("the lock %q has been awaited for %s, and has %s", bounded.Excerpt(w.Lock), timeOrBound(w.Wait, w.WaitAtLeast), waiters)
+	if w.Holders == 0 {
 		return text + "; a lock delay or minimum hold blocks it"
-	case w.Holders == 0:
-		return text
-	case w.HeldAtLeast:
-		text += fmt.Sprintf("; %q has held it for at least %v", w.Holder, w.Held.Truncate(time.Second))
-	default:
-		text += fmt.Sprintf("; %q has held it for %v", w.Holder, w.Held.Truncate(time.Second))
 	}
+	text += fmt.Sprintf("; %q has held it for %s", w.Holder, timeOrBound(w.Held, w.HeldAtLeast))
 	if w.Holders > 1 {
 		text += fmt.Sprintf(", as the oldest of %d holders", w.Holders)
 	}
 	return text
+}
+
+func timeOrBound(d time.Duration, bound bool) string {
+	if bound {
+		return "at least " + d.Truncate(time.Second).String()
+	}
+	return d.Truncate(time.Second).String()
 }
 
 // checkExpiries warns of the prefixes with the most expiries.

@@ -26,11 +26,11 @@ func awaits(node uint64, waits ...vitals.LongWait) func(Survey) {
 
 func TestALongWaitLeadsToTheHolder(t *testing.T) {
 	for want, w := range map[string]vitals.LongWait{
-		`has 1 waiter; "web:7" has held it for 2m0s`:                 {Waiters: 1, Holder: "web:7", Holders: 1, Held: 2 * time.Minute},
-		`has 2 waiters; "a\n" has held it for at least 3s`:           {Waiters: 2, Holder: "a\n", Holders: 1, Held: 3 * time.Second, HeldAtLeast: true},
-		`has held it for 1s, as the oldest of 4 holders`:             {Waiters: 2, Holder: "web:7", Holders: 4, Held: time.Second},
-		`has 2 waiters; a lock delay or minimum hold blocks it`:      {Waiters: 2, Delayed: true},
-		`the lock "a/b" has been awaited for 1m0s, and has 1 waiter`: {Waiters: 1},
+		`has 1 waiter; "web:7" has held it for 2m0s`:                                 {Waiters: 1, Holder: "web:7", Holders: 1, Held: 2 * time.Minute},
+		`has 2 waiters; "a\n" has held it for at least 3s`:                           {Waiters: 2, Holder: "a\n", Holders: 1, Held: 3 * time.Second, HeldAtLeast: true},
+		`has held it for 1s, as the oldest of 4 holders`:                             {Waiters: 2, Holder: "web:7", Holders: 4, Held: time.Second},
+		`has 2 waiters; a lock delay or minimum hold blocks it`:                      {Waiters: 2},
+		`for at least 1m0s, and has no waiter at the moment; "w" has held it for 0s`: {WaitAtLeast: true, Holder: "w", Holders: 1},
 	} {
 		s := nearlyAlerting()
 		w.Lock, w.Prefix, w.Wait = "a/b", "a/", time.Minute
@@ -42,6 +42,9 @@ func TestALongWaitLeadsToTheHolder(t *testing.T) {
 		}
 		if f := got.GetWarnings()[0]; !strings.HasSuffix(f.GetText(), want) || f.GetConsole().GetLock() != "a/b" || f.GetConsole().GetPrefix() != "a/" {
 			t.Errorf("got %v, want %s", f, want)
+		}
+		if remedy := got.GetWarnings()[0].GetRemedy(); !strings.Contains(remedy, "locks show a/b,") || strings.Contains(remedy, "stop the holder") != (w.Holders > 0) {
+			t.Errorf("%s: the remedy is %q", want, remedy)
 		}
 	}
 }
@@ -74,7 +77,7 @@ func TestBinaryNamesDoNotBreakTheResponse(t *testing.T) {
 	awaits(1, vitals.LongWait{Lock: "z/\xff\xfe", Prefix: "z/\xff", Holder: "\xfd", Holders: 1})(s)
 	reads(vitals.Expiries, `z/\xff`, series{Increase: 3})(s)
 	got := Check(s, nil)
-	if _, err := proto.Marshal(got); err != nil || len(got.GetWarnings()) != 2 {
+	if _, err := proto.Marshal(got); err != nil || len(got.GetWarnings()) != 2 || !strings.Contains(got.GetWarnings()[0].GetRemedy(), "show NAME,") {
 		t.Errorf("got %v, %v", got, err)
 	}
 }
