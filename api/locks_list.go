@@ -36,8 +36,11 @@ func (s *locksService) List(ctx context.Context, r *latchkeyv1.ListRequest) (*la
 		for i := range page.Locks {
 			resp.Locks = append(resp.Locks, s.summaryMessage(ctx, &page.Locks[i], page.Revision))
 		}
-		if r.GetValues() || r.GetDetails() {
-			s.completePage(ctx, r, page, resp)
+		if r.GetValues() {
+			s.addValues(ctx, page, resp)
+		}
+		if r.GetDetails() {
+			s.addTimes(ctx, page, resp)
 		}
 		return resp, nil
 	})
@@ -91,9 +94,20 @@ func (s *locksService) summaryMessage(ctx context.Context, l *lock.Listed, rev i
 	return m
 }
 
-// completePage adds the requested values and details to resp, which describes page. It starts at the top, where a sorted
-// list has the locks that matter most. When its time is up, the remaining holders get only the times that need no read.
-func (s *locksService) completePage(ctx context.Context, r *latchkeyv1.ListRequest, page *lock.Page, resp *latchkeyv1.ListResponse) {
+// addValues adds the leaders' values to resp, which describes page. A leader is its lock's only holder.
+func (s *locksService) addValues(ctx context.Context, page *lock.Page, resp *latchkeyv1.ListResponse) {
+	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
+	defer cancel()
+	for i, l := range page.Locks {
+		if l.Holders.Count == 1 && bool(l.Holders.Listed[0].Standby) && ctx.Err() == nil { // only a candidate has a value
+			resp.Locks[i].Holders[0].Value = utf8Text(s.locks.Value(ctx, &l.Holders.Listed[0], page.Revision, listedValueBytes))
+		}
+	}
+}
+
+// addTimes dates the holders in resp, which describes page. It starts at the top, where a sorted list has the locks that
+// matter most. When its time is up, the remaining holders get only the times that need no read.
+func (s *locksService) addTimes(ctx context.Context, page *lock.Page, resp *latchkeyv1.ListResponse) {
 	ctx, cancel := context.WithTimeout(ctx, detailsTimeout)
 	defer cancel()
 	var g errgroup.Group
@@ -101,13 +115,7 @@ func (s *locksService) completePage(ctx context.Context, r *latchkeyv1.ListReque
 	for i, l := range page.Locks {
 		g.Go(func() error {
 			for j, m := range resp.Locks[i].Holders {
-				holder := &l.Holders.Listed[j]
-				if r.GetValues() && l.Holders.Count == 1 && ctx.Err() == nil { // a leader is its lock's only holder
-					m.Value = utf8Text(s.locks.Value(ctx, holder, page.Revision, listedValueBytes))
-				}
-				if r.GetDetails() {
-					setTimes(m, s.locks.Times(ctx, l.Name, page.Revision, holder, s.timeline), time.Now())
-				}
+				setTimes(m, s.locks.Times(ctx, l.Name, page.Revision, &l.Holders.Listed[j], s.timeline), time.Now())
 			}
 			return nil
 		})

@@ -23,6 +23,7 @@ type inspector struct {
 	byWait    bool
 	byWaiters bool
 	holder    string
+	limit     int
 	from      int64
 	reason    string
 	token     int64

@@ -76,7 +76,7 @@ func (c *coverage) print(notes io.Writer) {
 		_, _ = fmt.Fprintf(notes, "The list may be incomplete, because %d of the nodes did not respond.\n", c.silentNodes)
 	}
 	complete := (time.Duration(c.completeMs) * time.Millisecond).Truncate(time.Second)
-	_, _ = fmt.Fprintf(notes, "This covers the last %v, for the locks that you may read. For older expiries, also search the nodes' logs.\n", complete)
+	_, _ = fmt.Fprintf(notes, "The list is complete for the last %v, for the locks that you may read. For older expiries, also search the nodes' logs.\n", complete)
 }
 
 func (p *printer) expiry(e *latchkeyv1.Expiry) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -15,8 +16,12 @@ import (
 	latchkeyv1 "github.com/latchkey-db/latchkey/api/latchkey/v1"
 )
 
-// pageSize is the largest page that the server returns.
-const pageSize = 1000
+const (
+	// pageSize is the largest page that the server returns.
+	pageSize = 1000
+	// longestWaits is the default limit of a list by wait, so that its first row stays on the screen.
+	longestWaits = 20
+)
 
 var errCannotSortByWait = errors.New("the node runs an older release, which cannot sort by wait; " +
 	"pass an upgraded node in --endpoints, or use --by-waiters")
@@ -24,15 +29,22 @@ var errCannotSortByWait = errors.New("the node runs an older release, which cann
 func (in *inspector) listCommand(s Streams) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls [PREFIX]", Aliases: []string{"list"}, Short: "List locks with their holders, and how long they are held and awaited",
-		Args: cobra.MatchAll(arguments(0, 1), in.checkOrder), RunE: in.connected(s, in.list), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cobra.MatchAll(arguments(0, 1), in.readListFlags), RunE: in.connected(s, in.list), ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	cmd.Flags().BoolVar(&in.byWait, "by-wait", false, "list the locks with the longest wait first; standbys do not count")
 	cmd.Flags().BoolVar(&in.byWaiters, "by-waiters", false, "list the locks with the most waiters first")
 	cmd.Flags().StringVar(&in.holder, "holder", "", "list only locks whose holder has this `text` in its name or metadata")
+	cmd.Flags().IntVar(&in.limit, "limit", 0, fmt.Sprintf("list at most this many locks, or all if 0; with --by-wait, the default is %d", longestWaits))
 	return cmd
 }
 
-func (in *inspector) checkOrder(*cobra.Command, []string) error {
+func (in *inspector) readListFlags(cmd *cobra.Command, _ []string) error {
+	if in.limit < 0 {
+		return fmt.Errorf("--limit must not be negative; %w", errUsage)
+	}
+	if in.byWait && !cmd.Flags().Changed("limit") {
+		in.limit = longestWaits
+	}
 	if in.byWait && in.byWaiters {
 		return fmt.Errorf("--by-wait cannot be combined with --by-waiters; %w", errUsage)
 	}
@@ -40,7 +52,7 @@ func (in *inspector) checkOrder(*cobra.Command, []string) error {
 }
 
 // list prints the locks. It sorts by waiters itself, which reads each lock once and lists it once although its waiters change.
-// The server sorts by wait, so that the first page arrives without the details of all others.
+// The server sorts by wait. Only the first page gets details, because they can take a second for each page.
 func (in *inspector) list(ctx context.Context, args []string) error {
 	var prefix, cursor string
 	if len(args) > 0 {
@@ -48,9 +60,13 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 	}
 	var locks []*latchkeyv1.LockSummary
 	listed := make(map[string]bool)
+	left, size := cmp.Or(in.limit, math.MaxInt), pageSize
+	if !in.byWaiters {
+		size = min(size, left)
+	}
 	for first := true; ; {
 		page, err := in.page(ctx, &latchkeyv1.ListRequest{
-			Prefix: prefix, Cursor: cursor, Limit: pageSize, ByWait: in.byWait, Holder: in.holder, Values: true, Details: true,
+			Prefix: prefix, Cursor: cursor, Limit: int32(size), ByWait: in.byWait, Holder: in.holder, Values: true, Details: cursor == "",
 		})
 		switch {
 		case errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied):
@@ -73,8 +89,15 @@ func (in *inspector) list(ctx context.Context, args []string) error {
 		if first {
 			in.out.columns("LOCK", "HOLDERS", "TOKEN", "WAITERS", "HELD", "AWAITED", "METADATA")
 		}
-		if err := in.printSummaries(locks); err != nil || cursor == "" {
+		if err := in.printSummaries(locks[:min(len(locks), left)]); err != nil {
 			return err
+		}
+		left -= len(locks)
+		if left < 0 || left == 0 && cursor != "" {
+			_, _ = fmt.Fprintf(in.notes, "These are the first %d locks. To list all, pass --limit 0.\n", in.limit)
+		}
+		if left <= 0 || cursor == "" {
+			return nil
 		}
 		locks, first = nil, false
 	}

@@ -90,6 +90,30 @@ func TestListByWaitPrintsEachLockOnceAndNoWrongOrder(t *testing.T) {
 	}
 }
 
+func TestListStopsAtItsLimitAndSaysSo(t *testing.T) {
+	node := pagedNode{locks: map[string]*latchkeyv1.ListResponse{
+		"":  {Cursor: "2", Locks: []*latchkeyv1.LockSummary{{LockKey: "a"}, {LockKey: "b"}}},
+		"2": {Locks: []*latchkeyv1.LockSummary{{LockKey: "c"}, {LockKey: "d", Waiters: 1}}},
+	}}
+	for _, c := range []struct {
+		limit     int
+		byWaiters bool
+		want      string
+	}{{0, false, "abcd"}, {2, false, "ab"}, {3, false, "abc"}, {4, false, "abcd"}, {2, true, "da"}} {
+		var out, notes strings.Builder
+		in := node.inspector(&out, &notes)
+		in.limit, in.byWaiters = c.limit, c.byWaiters
+		err := in.list(t.Context(), nil)
+		names := ""
+		for row := range strings.Lines(out.String()) {
+			names += row[:1]
+		}
+		if err != nil || names != "L"+c.want || strings.Contains(notes.String(), "--limit 0") != (len(c.want) < 4) {
+			t.Errorf("%+v: got %v after:\n%s%s", c, err, &out, &notes)
+		}
+	}
+}
+
 func TestExpiredFollowsItsCursorAndSaysWhatItCovers(t *testing.T) {
 	const hour = 3_600_000
 	expiry := func(holder string) *latchkeyv1.Expiry {
@@ -114,7 +138,7 @@ func TestExpiredFollowsItsCursorAndSaysWhatItCovers(t *testing.T) {
 		in := pagedNode{expiries: c.pages}.inspector(&out, &notes)
 		in.holder = "web"
 		err := in.expired(t.Context(), nil)
-		if err != nil || strings.Count(out.String(), " ago") != c.rows || !strings.Contains(notes.String(), "covers the last "+c.covers+",") {
+		if err != nil || strings.Count(out.String(), " ago") != c.rows || !strings.Contains(notes.String(), "complete for the last "+c.covers+",") {
 			t.Errorf("%s: got %v after:\n%s%s", c.name, err, &out, &notes)
 		}
 	}

@@ -62,7 +62,7 @@ func timeHeld(p *latchkeyv1.Place) string {
 // timeWaited returns how long a waiter has waited, or else a lower bound, or "".
 func timeWaited(p *latchkeyv1.Place) string {
 	if least := p.GetWaitedAtLeastMs(); least > 0 {
-		return ">" + milliseconds(least)
+		return ">" + wholeSeconds(least)
 	}
 	return milliseconds(p.GetWaitedMs())
 }
@@ -152,6 +152,9 @@ func delayKind(minimum bool) string {
 func milliseconds(ms int64) string {
 	if ms == 0 {
 		return ""
+	}
+	if ms >= time.Minute.Milliseconds() {
+		return wholeSeconds(ms)
 	}
 	return (time.Duration(ms) * time.Millisecond).Round(time.Second / 10).String()
 }

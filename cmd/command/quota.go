@@ -92,7 +92,7 @@ func parseLongWait(text string) (int64, error) {
 	}
 	wait, err := time.ParseDuration(text)
 	if err != nil || wait != 0 && wait < time.Second {
-		return 0, fmt.Errorf("invalid --long-wait %q: give a duration of at least a second, such as 5m, or off; %w", text, errUsage)
+		return 0, fmt.Errorf("invalid --long-wait %q: give off, or at least a second in the units s, m or h, such as 90s or 24h; %w", text, errUsage)
 	}
 	return wait.Milliseconds(), nil
 }

@@ -70,7 +70,7 @@ export function coverage({ complete_ms: completeMs, silent_nodes: silent }) {
   return [
     silent > 0 && notice("warn", "The list may be incomplete.", `${count(silent, "node")} did not respond.`),
     h("p", { class: "coverage muted", "data-key": "coverage" },
-      `The list of expiries covers the last ${duration(completeMs)}. A node forgets them when it restarts or runs out of room, so search the logs for older ones.`),
+      `The list of expiries is complete for the last ${duration(completeMs)}. A node forgets them when it restarts or runs out of room, so search the logs for older ones.`),
   ];
 }
 

@@ -83,7 +83,7 @@ test("after a restart, the console says how far back its expiries go", async (t)
   };
   await checkCoverage(page, "No expiries in the last");
   await page.goto(`${node.url}/ui/#/locks?lock=ledger`);
-  await checkCoverage(page.locator("#lock-pane"), "The list of expiries covers the last");
+  await checkCoverage(page.locator("#lock-pane"), "The list of expiries is complete for the last");
 });
 
 test("the expiries are paged, searchable by holder, and short", async (t) => {
