@@ -84,7 +84,9 @@ func TestAStuckLockAlertsItsOwner(t *testing.T) {
   scrape_configs: [{job_name: latchkey, static_configs: [{targets: [%q]}]}]}`, metrics))
 	await := func(queries ...string) {
 		t.Helper()
-		eventually(t, func(ctx context.Context) error { return hasNumber(ctx, prometheus, strings.Join(queries, " and on () ")) })
+		eventually(t, func(ctx context.Context) error {
+			return hasNumber(ctx, prometheus, strings.Join(queries, " and on () "))
+		})
 	}
 	await(`latchkey_lock_queue_waiters{prefix="orders/", kind="lock"} > 0`, `latchkey_lock_queue_waiters{prefix="billing/", kind="election"} == 100`,
 		`latchkey_lock_oldest_wait_seconds{prefix="billing/", kind="election"} > 5`, `latchkey_lock_hold_seconds_count{prefix="orders/"} > 0`,
