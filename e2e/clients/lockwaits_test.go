@@ -36,9 +36,8 @@ func TestListByWaitPutsStandbysLast(t *testing.T) {
 	p := harness.NewProcess(t)
 	locks := must(client.Dial(client.Config{Endpoints: []string{p.Addr}}))
 	defer locks.Close(t.Context())
-	for range 2 {
-		defer locks.Elect("election", "", time.Minute, nil).Close()
-	}
+	defer locks.Elect("election", "", time.Minute, nil).Close()
+	defer locks.Elect("election", "", time.Minute, nil).Close()
 	holding(t, p, "lock", "leader", "--standby")
 	inBackground(t, latchkey(t, p, "lock", "leader", "--standby"))
 	process := regexp.QuoteMeta(fmt.Sprintf("%s:%d", must(os.Hostname()), os.Getpid()))
@@ -47,9 +46,11 @@ func TestListByWaitPutsStandbysLast(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 2)
-	for range 2 {
-		session := must(concurrency.NewSession(locks.Etcd()))
-		defer session.Close()
+	holder := must(concurrency.NewSession(locks.Etcd()))
+	defer holder.Close()
+	waiter := must(concurrency.NewSession(locks.Etcd()))
+	defer waiter.Close()
+	for _, session := range []*concurrency.Session{holder, waiter} {
 		go func() { done <- concurrency.NewMutex(session, "stuck").Lock(ctx) }()
 	}
 	awaitOutput(t, p, `METADATA\nstuck +stuck/\w+ +\d+ +1 +\d+s +\d+s +-\n`+standbys, "locks", "ls", "--by-wait")
