@@ -22,7 +22,7 @@ import (
 const (
 	// keyLabel is the only metric label whose values are key names.
 	keyLabel = "prefix"
-	// allPrefixes is its value in a merged series. The empty value would make Prometheus take that series for the one of
+	// allPrefixes is the label's value in a merged series. The empty value would make Prometheus take that series for the one of
 	// the locks without a prefix, and see an increase whenever a scrape cannot be authorized.
 	allPrefixes = "*"
 	// keyNamesTimeout bounds the check of a page's caller, so that a scrape during an outage still gets the other series.

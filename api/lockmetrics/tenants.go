@@ -14,7 +14,7 @@ import (
 
 // Tenant describes the locks whose longest prefix with a quota is the same.
 type Tenant struct {
-	// Prefix is empty for the locks without a quota. The metrics have keys.Label of it.
+	// Prefix is empty for the locks without a quota. Its label value is keys.Label(Prefix).
 	Prefix string
 	// LongWait is the wait after which a lock is reported. It is negative for never.
 	LongWait time.Duration

@@ -17,7 +17,7 @@ type Board struct {
 
 // result is immutable once it is published.
 type result struct {
-	// tenants has the empty prefix, and each other one that has waiters.
+	// tenants has the empty prefix, and each other one that has waiters or an awaited lock.
 	tenants map[string]*totals
 	longest []vitals.LongWait
 }

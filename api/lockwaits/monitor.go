@@ -54,7 +54,7 @@ type Monitor struct {
 	// scans and awaited are those of the last round. awaited is keyed by prefix.
 	scans   map[*mvcc.Store]shardScan
 	awaited map[string]*awaited
-	// pause is what the present round has earned so far.
+	// pause follows the present round. It grows with the work of that round.
 	pause time.Duration
 }
 
@@ -65,8 +65,8 @@ type awaited struct {
 	tenant lockmetrics.Tenant
 	// first and last are the first and the last round that have seen waiters since the newest grant.
 	first, last time.Time
-	// wait is the oldest waiter's age at last, or the time from first to last if that is longer. The latter
-	// reveals a stuck holder whose waiters time out and retry.
+	// wait is the oldest waiter's age in the last of those rounds, or the time since the first if that is longer.
+	// The latter reveals a stuck holder whose waiters time out and retry.
 	wait time.Duration
 	// atLeast says that the oldest waiter may be older.
 	atLeast bool
